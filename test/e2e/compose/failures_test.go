@@ -142,7 +142,7 @@ func TestATenantRunsAProject(t *testing.T) {
 	p.write("compose.override.yaml", `services: {app: {ports: ["18091:80"]}}`)
 	p.mentions(p.compose("up"), p.Addr.String()+":18091 -> 80/TCP")
 	p.compose("down", "--volumes")
-	p.expect("objects after down", p.names("all,pvc"), "occupant")
+	p.expect("objects after down", p.names("all,pvc"), "occupant bind-site")
 }
 
 // Nothing in the file shows that "hello" exits, so it becomes a Deployment. Its health check makes "up" wait for the exit.

@@ -41,7 +41,7 @@ func TestNoServiceStopsOnAFullDisk(t *testing.T) {
 		must.Succeed(t, filler.Close())
 		for _, service := range []string{"renamed", "db"} {
 			p.define(fileWith(service))
-			p.mentions(p.fails("up", "--force-recreate"), step.want, "nothing was changed")
+			p.mentions(p.fails("up", "--force-recreate", "--remove-orphans"), step.want, "nothing was changed")
 		}
 		p.compose("up")
 	}

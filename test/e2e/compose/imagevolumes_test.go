@@ -85,7 +85,7 @@ func TestAnImageVolumeWithoutAPVCIsProtectedAndLaterCopied(t *testing.T) {
 		`services: {renamed: {` + withFile + `}}`,
 	} {
 		p.define(edited)
-		p.mentions(p.fails("up"), refusal, pod, "--renew-anon-volumes")
+		p.mentions(p.fails("up", "--remove-orphans"), refusal, pod, "--renew-anon-volumes")
 	}
 
 	t.Log("a copy that runs out of space starts the old container again")
@@ -181,7 +181,7 @@ func TestARenamedServiceCanMountItsPreviousImageVolume(t *testing.T) {
 	p.inside("old-name", "touch /data/table")
 	claim := p.names("pvc")
 	p.define(`services: {db: {image: "renamed:1", restart: always}}`)
-	p.mentions(p.compose("up"), "its data at /data stays in PVC "+claim)
+	p.mentions(p.compose("up", "--remove-orphans"), "its data at /data stays in PVC "+claim)
 	p.write("compose.override.yaml", `{services: {db: {volumes: ["data:/data"]}}, volumes: {data: {external: true, name: `+claim+`}}}`)
 	p.compose("up")
 	p.expect("files", p.inside("db", "ls /data"), "table")

@@ -176,7 +176,8 @@ func TestARestoredPVCJoinsTheProjectOnRequest(t *testing.T) {
 	p.compose("up", "--copy-binds")
 	p.inside("app", "echo saved >/data/file")
 	p.Troupe("volume", "backup", "bind-data")
-	p.compose("down", "--volumes")
+	p.compose("down")
+	p.Troupe("delete", "pvc", "bind-data")
 	p.Troupe("volume", "restore", "bind-data")
 
 	advice := regexp.MustCompile(`"troupe (-n restored label [^"]+)"`).FindStringSubmatch(p.fails("up"))

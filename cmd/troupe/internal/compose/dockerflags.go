@@ -48,7 +48,7 @@ var flagReplacements = map[string][]flagReplacement{
 		{[]string{"pull"}, `first use "troupe compose pull"`},
 		{[]string{"service-ports", "P"}, `use "troupe port-forward"`},
 		{[]string{"name"}, `omit it: "troupe compose ps -a" shows the generated name`},
-		{[]string{"remove-orphans"}, `omit it: "troupe compose up" removes them`},
+		{[]string{"remove-orphans"}, `use "troupe compose up --remove-orphans"`},
 	},
 	"ps": {
 		{[]string{"services"}, `use "troupe compose config --services", or the field Service of --format json`},

@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
+	"github.com/compose-spec/compose-go/v2/consts"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
@@ -19,6 +22,7 @@ import (
 // down holds the flags of "troupe compose down".
 type down struct {
 	*options
+	flags        *pflag.FlagSet
 	volumes      bool
 	graceSeconds *int64
 	waitTimeout  time.Duration
@@ -30,17 +34,18 @@ func newDown(o *options) *cobra.Command {
 		Use:   "down [SERVICE...]",
 		Short: "Stop and remove a Compose project",
 		Long: templates.LongDesc(`
-			Stop the named services, or those of all profiles, each before its dependencies, and delete
+			Stop the named services, or the file's in all profiles, each before its dependencies, and delete
 			their objects and the pods of "run". The namespace stays. Unless you add --volumes, so do the PVCs, and
 			other tenants cannot take the project's hosts and published ports.
 			A deleted PVC's data is kept, by default for a week. A note shows how to free its space.
 			If "up" warns that an image's VOLUME has no PVC, its data is deleted immediately.
 
-			With --project-name, the command needs no Compose file.`),
+			With --project-name and without --file, the command needs no Compose file, and covers the whole project.`),
 		RunE: interruptible(d.run),
 	}
 	flags := cmd.Flags()
-	flags.BoolVar(&d.volumes, "volumes", false, "Also delete the project's PVCs, including copied bind mounts, but not external volumes")
+	d.flags = flags
+	flags.BoolVar(&d.volumes, "volumes", false, "Also delete the PVCs of the file's named and anonymous volumes. External volumes and the copies of bind mounts stay")
 	// Only a flag with the same name can replace the global -v. A verbosity such as -v=1 must not delete data.
 	flags.BoolFuncP("v", "v", "Same as --volumes", func(value string) error {
 		if value != "true" {
@@ -56,7 +61,7 @@ func newDown(o *options) *cobra.Command {
 		return err
 	})
 	flags.Var((*durationFlag)(&d.waitTimeout), "wait-timeout", "Maximum time to wait for each service to stop; 0 means no limit")
-	flags.Bool("remove-orphans", false, "Has no effect: services that are no longer in the file are removed too")
+	flags.Bool(removeOrphansFlag, false, "Also remove the project's services that are not in the file. "+removeOrphansVariable+" sets the default")
 	return cmd
 }
 
@@ -73,7 +78,7 @@ func (d *down) run(ctx context.Context, services []string) error {
 		return err
 	}
 	defer t.client.Close()
-	_, oneOffs, err := t.listPods(ctx, services)
+	_, oneOffs, err := t.listPods(ctx, nil)
 	if err != nil {
 		return err
 	}
@@ -88,9 +93,25 @@ func (d *down) run(ctx context.Context, services []string) error {
 		}
 		claims = filter(claims, func(o *object) bool { return !isExternal(file, o.GetName()) })
 	}
-	if len(services) > 0 {
-		objects, claims = d.objectsOf(services, objects), nil
+	if d.coversWholeProject() {
+		file = nil
 	}
+	var staying []*object // orphans
+	switch withOrphans := file != nil && removesOrphans(d.flags, file); {
+	case len(services) > 0:
+		if withOrphans {
+			services = slices.Concat(services, sets.List(namesOf(t.orphansOf(file)).Delete(services...)))
+		}
+		objects, claims = d.objectsOf(services, objects), nil
+	case file != nil && !withOrphans:
+		staying = t.orphansOf(file)
+		objects = withoutNeedsOf(staying, objects)
+		t.warnOfOrphans(file, staying, "down")
+	}
+	oneOffs = filter(oneOffs, func(pod *corev1.Pod) bool {
+		service := pod.Labels[oneOffServiceLabel]
+		return isSelected(service, services) && !namesOf(staying).Has(service)
+	})
 	if !d.volumes {
 		objects = slices.DeleteFunc(objects, isReservation)
 	}
@@ -116,12 +137,33 @@ func (d *down) run(ctx context.Context, services []string) error {
 		return err
 	}
 	if d.volumes {
-		return t.removeClaims(ctx, claims)
+		return t.deleteVolumes(ctx, claims, file, staying)
 	}
 	for _, claim := range claims {
-		d.report("%s kept (--volumes deletes it)", keyOf(claim))
+		if reasonToSpare(claim, file) == "" {
+			d.report("%s kept (--volumes deletes it)", keyOf(claim))
+		} else {
+			d.report("%s kept", keyOf(claim))
+		}
 	}
 	return nil
+}
+
+// coversWholeProject reports whether the user has named a project but no file. As in Docker, a file in the working
+// directory then selects no services, because it can belong to any project.
+func (d *down) coversWholeProject() bool {
+	return d.project.Name != "" && len(d.project.Files) == 0 && os.Getenv(consts.ComposeFilePath) == ""
+}
+
+// withoutNeedsOf omits the workloads' own objects and, if there is a workload, those that the project shares.
+func withoutNeedsOf(workloads, objects []*object) []*object {
+	names := namesOf(workloads)
+	return filter(objects, func(o *object) bool {
+		if serviceOf(o) == "" {
+			return names.Len() == 0
+		}
+		return !names.Has(serviceOf(o))
+	})
 }
 
 // readProject returns the project's name, and its file unless the command can do without it.
@@ -156,36 +198,6 @@ func (d *down) objectsOf(services []string, all []*object) (selected []*object) 
 		selected = append(selected, objects...)
 	}
 	return selected
-}
-
-// removeClaims deletes PVCs. Like Docker, it keeps one that something outside the project uses.
-func (t *target) removeClaims(ctx context.Context, claims []*object) error {
-	pods, err := t.kube.CoreV1().Pods(t.namespace).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return err
-	}
-	users := map[string]key{} // by PVC
-	for _, p := range pods.Items {
-		for _, name := range claimsOf(p.Spec) {
-			if p.DeletionTimestamp == nil {
-				users[name] = key{"Pod", p.Name}
-			}
-		}
-	}
-	for k, o := range t.existing { // a sleeping workload has no pods
-		for _, name := range claimsOf(templateOf(o).Spec) {
-			if !t.owns(o) {
-				users[name] = k
-			}
-		}
-	}
-	return concurrently(claims, func(claim *object) error {
-		if user, inUse := users[claim.GetName()]; inUse {
-			t.warn("%s is kept, because %s uses it", keyOf(claim), user)
-			return nil
-		}
-		return t.remove(ctx, claim, nil)
-	})
 }
 
 // downCommand returns the command that stops this project, whichever project the working directory has.

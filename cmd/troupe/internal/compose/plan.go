@@ -86,15 +86,15 @@ func filter[T any](all []T, keep func(T) bool) []T {
 }
 
 // obsoleteObjects returns those of the project's objects that plan replaces. They never include a PVC, or an object
-// that a service outside the plan may need. With removeOrphans, only the plan's inactive services count as such.
-func obsoleteObjects(plan *convert.Plan, owned []*object, removeOrphans bool) []*object {
+// that a service outside the plan may need, unless that service is removed.
+func obsoleteObjects(plan *convert.Plan, owned []*object, isRemoved func(service string) bool) []*object {
 	planned := indexByKey(plan.Objects())
 	isLeftAlone := func(o *object) bool {
 		name := serviceOf(o)
 		if name == "" || planned[key{kindDeployment, name}] != nil || planned[key{kindJob, name}] != nil {
 			return false
 		}
-		return !removeOrphans || slices.Contains(plan.Inactive, name)
+		return !isRemoved(name)
 	}
 	keepShared := slices.ContainsFunc(owned, isLeftAlone)
 	return filter(owned, func(o *object) bool {

@@ -61,6 +61,7 @@ func (u *up) preflight(ctx context.Context, namespace *corev1.Namespace, isNew b
 	return errors.Join(append(errs,
 		u.checkServerVersion(ctx, isNew),
 		u.checkRemovable(ctx, u.obsolete...),
+		u.checkOrphans(),
 		u.checkBindsStay(),
 		u.checkBindSources(),
 		u.checkCopiesStay(),

@@ -57,7 +57,7 @@ func (t *target) reserve(ctx context.Context, objects []*object) error {
 }
 
 // releaseReservations deletes the reservations that the plan makes obsolete. The plan's own hosts and ports must be in use.
-func (u *up) releaseReservations(ctx context.Context, removeOrphans bool) error {
+func (u *up) releaseReservations(ctx context.Context) error {
 	list, err := u.objects(kindConfigMap).List(ctx, metav1.ListOptions{LabelSelector: u.selector.String()})
 	if err != nil {
 		return err
@@ -66,7 +66,7 @@ func (u *up) releaseReservations(ctx context.Context, removeOrphans bool) error 
 	for i := range list.Items {
 		all = append(all, &list.Items[i])
 	}
-	return u.removeAll(ctx, obsoleteObjects(u.plan, filter(all, isReservation), removeOrphans), nil)
+	return u.removeAll(ctx, obsoleteObjects(u.plan, filter(all, isReservation), u.removesService), nil)
 }
 
 // withdraw takes back the request of an Ingress or a Service for what another app has. The object would otherwise get

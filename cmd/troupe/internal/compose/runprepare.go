@@ -45,6 +45,7 @@ func (r *oneOff) prepare(ctx context.Context) error {
 			return err
 		}
 	}
+	r.warnOfOrphans(r.file, r.stayingOrphans(), "up")
 	claims, shared := partition(filter(r.plan.Shared, r.isMissing), kindPVC)
 	if err := r.provideVolumes(ctx, claims); err != nil {
 		return err

@@ -82,18 +82,22 @@ func newUp(o *options) *cobra.Command {
 
 			# Rebuild and update one service
 			troupe compose -f compose.yaml -f production.yaml up --build web`),
-		RunE: interruptible(func(ctx context.Context, services []string) (err error) {
-			if u.file, err = o.load(ctx, services); err != nil {
-				return err
-			}
-			if u.target, err = o.connect(ctx, u.file.Name, waitTimeout); err != nil {
-				return err
-			}
-			defer u.client.Close()
-			return u.run(ctx, services)
-		}),
 	}
 	flags := cmd.Flags()
+	cmd.RunE = interruptible(func(ctx context.Context, services []string) (err error) {
+		if u.file, err = o.load(ctx, services); err != nil {
+			return err
+		}
+		u.removeOrphans = removesOrphans(flags, u.file)
+		if u.removeOrphans && isEnabled(u.file, ignoreOrphansVariable) {
+			return fmt.Errorf("%s contradicts --remove-orphans and %s: use only one of them", ignoreOrphansVariable, removeOrphansVariable)
+		}
+		if u.target, err = o.connect(ctx, u.file.Name, waitTimeout); err != nil {
+			return err
+		}
+		defer u.client.Close()
+		return u.run(ctx, services)
+	})
 	flags.BoolP("detach", "d", false, "Has no effect: services always run in the background")
 	flags.BoolVar(&u.build, "build", false, "Build images even if the cluster has them")
 	flags.BoolVar(&u.noBuild, "no-build", false, "Build no images; nodes pull those that the cluster lacks")
@@ -101,7 +105,7 @@ func newUp(o *options) *cobra.Command {
 	flags.BoolVar(&u.forceRecreate, "force-recreate", false, "Replace the pods of the named services, or of all, even if nothing has changed")
 	flags.BoolVar(&u.skipDependencies, "no-deps", false, "Do not start, update or wait for the dependencies of the named services")
 	flags.BoolVar(&u.withRegistryAuth, "with-registry-auth", false, `Store the credentials of "docker login" for the services' registries in a Secret, which later runs keep`)
-	flags.BoolVar(&u.removeOrphans, "remove-orphans", true, "Remove the services that are no longer in the file, unless services are named")
+	flags.Bool(removeOrphansFlag, false, "Remove the project's services that are not in the file. "+removeOrphansVariable+" sets the default")
 	flags.BoolVarP(&u.renewAnonVolumes, "renew-anon-volumes", "V", false, "Discard the anonymous volumes of the services that are replaced, including their images' VOLUMEs. The dependencies of named services keep theirs")
 	flags.BoolVar(&u.waitHealthy, "wait", false, "Wait until the services are healthy")
 	flags.Var((*durationFlag)(&waitTimeout), "wait-timeout", "Maximum time to wait for each service; 0 means no limit")
@@ -128,8 +132,7 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 		return err
 	}
 	u.selectRenewed(services)
-	removeOrphans := u.removeOrphans && len(services) == 0
-	u.obsolete = obsoleteObjects(u.plan, slices.DeleteFunc(slices.Clone(u.owned), isReservation), removeOrphans)
+	u.obsolete = obsoleteObjects(u.plan, slices.DeleteFunc(slices.Clone(u.owned), isReservation), u.removesService)
 	u.planRecopies(ctx)
 	if err := u.planRecreation(services); err != nil {
 		return err
@@ -168,6 +171,7 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 			return err
 		}
 	}
+	u.warnOfOrphans(u.file, u.stayingOrphans(), "up")
 	u.warnOfUnmountedData()
 	u.warnOfRenamedVolumes()
 	err = u.deploy(ctx)
@@ -179,7 +183,7 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 	if err := u.reportAddresses(ctx); err != nil {
 		return err
 	}
-	if err := u.releaseReservations(ctx, removeOrphans); err != nil {
+	if err := u.releaseReservations(ctx); err != nil {
 		return err
 	}
 	u.summarize(ctx)

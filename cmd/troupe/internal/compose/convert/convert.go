@@ -80,9 +80,6 @@ func Convert(p *project.Project, o Options) (*Plan, error) {
 	for _, warning := range p.Warnings {
 		c.about("", "").warnf("", "%s", warning)
 	}
-	for _, name := range sortedKeys(p.DisabledServices) {
-		c.plan.Inactive = append(c.plan.Inactive, Name(name))
-	}
 	c.checkKeys()
 	c.storage = readSettings(c.about("", ""), p.Extensions, storageKeys)
 	var services []*service

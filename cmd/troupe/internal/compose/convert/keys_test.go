@@ -62,7 +62,7 @@ func TestUntranslatedKeysAreReported(t *testing.T) {
 		},
 		"not in a disabled service": {
 			otherServices: `debug: {image: x, profiles: [debug], external_links: [other]}`,
-			want:          `Deployment/debug: absent, plan: {Inactive: [debug]}`,
+			want:          `Deployment/debug: absent`,
 		},
 	}.run(t)
 }

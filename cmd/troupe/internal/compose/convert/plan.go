@@ -17,8 +17,6 @@ type Plan struct {
 	Shared []*unstructured.Unstructured
 	// Services lists each service after its dependencies.
 	Services []Service
-	// Inactive has the [ServiceLabel] values of the services that no enabled profile includes.
-	Inactive []string
 	External []Reference
 	Imports  []Import
 	// ReadOnlyCopies has the PVCs of the copied directories that no service can write to.
