@@ -25,6 +25,10 @@ import (
 // step.
 const Every = time.Second
 
+// ResponseTimeout is how long a heartbeat waits for its response, also after later heartbeats have been sent. A
+// later lease would be nearly expired.
+const ResponseTimeout = 10 * time.Second
+
 // Margin is how long the leader waits after a lease has expired, so that the keeper has time to kill the
 // containers.
 const Margin = 3 * time.Second

@@ -346,8 +346,8 @@ func TestHeartbeatResponseReachesSender(t *testing.T) {
 			t.Fatalf("forwarded heartbeats %v, want two", numbers)
 		}
 		w.kit.Tell(liveness.Heard{Number: numbers[0], Lease: time.Second}) // an older one
-		if got := w.kit.Messages(peer); len(got) > 0 {
-			t.Errorf("a superseded heartbeat got the response %v, want none", got)
+		if e := w.response(); e.Id != 5 {
+			t.Errorf("got %v, want the late response to request 5", e)
 		}
 		w.kit.Tell(liveness.Heard{Number: numbers[1], Epoch: w.leadership.Epoch, Lease: 3 * time.Second})
 		e := w.response()
@@ -361,6 +361,22 @@ func TestHeartbeatResponseReachesSender(t *testing.T) {
 		w.send(beatKind, 8, nil)
 		if m := w.expectRejection(messages.RequestUnanswered_CAUSE_NOT_LEADER, "n3"); m.Leader != "n3" {
 			t.Errorf("got a redirect to %s, want n3", m.Leader)
+		}
+	})
+}
+
+// The gate keeps a node's last ten heartbeats, until one of them or a later one has its response.
+func TestPendingHeartbeatsAreLimited(t *testing.T) {
+	run(t, func(actor.Context) {}, func(w *world) {
+		for id := range uint64(11) {
+			w.send(beatKind, id, nil)
+		}
+		forwarded := w.kit.Messages(livenessPath)
+		for _, c := range []struct{ id, responses int }{{0, 0}, {1, 1}, {5, 1}, {4, 0}, {5, 0}, {10, 1}} {
+			w.kit.Tell(liveness.Heard{Number: forwarded[c.id].(liveness.Heartbeat).Number, Lease: time.Second})
+			if got := w.kit.Messages(peer); len(got) != c.responses {
+				t.Errorf("heartbeat %d got the responses %v, want %d", c.id, got, c.responses)
+			}
 		}
 	})
 }

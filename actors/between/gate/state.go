@@ -11,6 +11,7 @@ import (
 
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/cluster/envelope"
+	"github.com/troupe-sh/troupe/cluster/liveness"
 	"github.com/troupe-sh/troupe/cluster/pki"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -19,6 +20,8 @@ const (
 	maxPendingPerServer = 1024             // pending requests per server, which forwards for API clients
 	maxPendingPerWorker = 100              // per worker, whose few actors send one request at a time; the registry can queue the total
 	forgetAfter         = 10 * time.Second // the requester has timed out long before
+	// maxPendingBeats is how many heartbeats a node sends while it waits for the response to one.
+	maxPendingBeats = int(liveness.ResponseTimeout / liveness.Every)
 )
 
 // requester identifies a request by its node and the ID that the node gave it.
@@ -44,11 +47,11 @@ type state struct {
 	warned       map[string]bool           // the nodes for which a denial has been logged
 	beats        uint64                    // number of heartbeats forwarded
 	pendingBeats map[uint64]requester      // heartbeats that await a response, by number
-	latestBeat   map[string]uint64         // the key in pendingBeats, by node
+	beatsByNode  map[string][]uint64       // the keys in pendingBeats, oldest first
 }
 
 func newState(instanceID string) state {
-	return state{instanceID: instanceID, commits: map[string]*pendingCommit{}, pending: map[string]int{}, warned: map[string]bool{}, pendingBeats: map[uint64]requester{}, latestBeat: map[string]uint64{}}
+	return state{instanceID: instanceID, commits: map[string]*pendingCommit{}, pending: map[string]int{}, warned: map[string]bool{}, pendingBeats: map[uint64]requester{}, beatsByNode: map[string][]uint64{}}
 }
 
 // supportedKinds are the requests that receive handles.
@@ -96,23 +99,38 @@ func scopedCommitID(who pki.Identity, id string) string {
 	return who.Machine + " " + id
 }
 
-// addHeartbeat returns the number for a new heartbeat. Only a node's latest heartbeat gets a response.
+// addHeartbeat returns the number for a new heartbeat. The node's earlier heartbeats stay pending, because a late
+// response still renews its lease.
 func (s *state) addHeartbeat(from requester) uint64 {
-	delete(s.pendingBeats, s.latestBeat[from.node])
+	if len(s.beatsByNode[from.node]) == maxPendingBeats {
+		s.dropOldestBeats(from.node, 1)
+	}
 	s.beats++
 	s.pendingBeats[s.beats] = from
-	s.latestBeat[from.node] = s.beats
+	s.beatsByNode[from.node] = append(s.beatsByNode[from.node], s.beats)
 	return s.beats
 }
 
-// takeHeartbeat removes a pending heartbeat, and returns its sender.
+// takeHeartbeat removes a pending heartbeat, and returns its sender. It also removes the sender's earlier
+// heartbeats, whose leases would end sooner.
 func (s *state) takeHeartbeat(number uint64) (requester, bool) {
 	from, ok := s.pendingBeats[number]
 	if ok {
-		delete(s.pendingBeats, number)
-		delete(s.latestBeat, from.node)
+		s.dropOldestBeats(from.node, slices.Index(s.beatsByNode[from.node], number)+1)
 	}
 	return from, ok
+}
+
+func (s *state) dropOldestBeats(node string, count int) {
+	numbers := s.beatsByNode[node]
+	for _, number := range numbers[:count] {
+		delete(s.pendingBeats, number)
+	}
+	if count == len(numbers) {
+		delete(s.beatsByNode, node)
+	} else {
+		s.beatsByNode[node] = numbers[count:]
+	}
 }
 
 // forget stops waiting for a pending commit's result.

@@ -41,7 +41,7 @@ type Config struct {
 	Gate func(node string) *actor.PID
 	// Reached waits until the local replica has applied sequence.
 	Reached func(ctx context.Context, sequence uint64) error
-	// Timeout limits the wait for a response. Zero means [DefaultTimeout].
+	// Timeout limits the wait for a response, except to a heartbeat. Zero means [DefaultTimeout].
 	Timeout time.Duration
 	// Heartbeats also learns of responses that are too late to carry a lease. It may be nil.
 	Heartbeats *liveness.Local
@@ -141,23 +141,22 @@ func (l *link) submit(ctx actor.Context, r request) {
 	l.pending[id] = &r
 	l.pendingBytes += len(r.body)
 	timeout := l.config.Timeout + time.Duration(len(r.body)/bytesPerExtraSecond)*time.Second
+	if r.kind == heartbeat {
+		l.lastHeartbeat = id
+		timeout = liveness.ResponseTimeout
+	}
 	l.timeouts.Set(ctx, l.work, id, "request timeout", timeout, func(ctx actor.Context) { l.expired(ctx, id) })
 	l.forward(ctx, id, "", l.view())
 }
 
-// sendHeartbeat sends a heartbeat and drops the previous one if it is still pending, since the new one
-// supersedes it. It also forgets a redirect to the node that did not respond. The new heartbeat then goes to the
+// sendHeartbeat sends a heartbeat. Earlier heartbeats stay pending, because a late response still renews the lease.
+// If the previous one has no response yet, a redirect to its node is forgotten. The new heartbeat then goes to the
 // leader from [Config.Leader], if there is one, or else to another server.
 func (l *link) sendHeartbeat(ctx actor.Context, m liveness.Heartbeat, sender *actor.PID) {
-	last := "" // the node that did not respond, which nextServer will skip
-	for _, id := range slices.Sorted(maps.Keys(l.pending)) {
-		r := l.pending[id]
-		if r.kind != heartbeat {
-			continue
-		}
-		last = r.node
+	last := "" // the node that has not responded, which nextServer will skip
+	if previous := l.pending[l.lastHeartbeat]; previous != nil {
+		last = previous.node
 		l.forgetLeader(last)
-		l.remove(id)
 	}
 	next := request{kind: heartbeat, number: m.Number, body: envelope.EncodeFault(m.Fault), sender: sender, node: last}
 	l.submit(ctx, next)
@@ -240,7 +239,7 @@ func (l *link) handleRejection(ctx actor.Context, id uint64, m *messages.Request
 }
 
 // lost handles the requests pending at a lost node. Commits fail with an unknown outcome, because they may
-// have been written. Other requests are sent again.
+// have been written. Other requests are sent again, but of the heartbeats only the latest.
 func (l *link) lost(ctx actor.Context, node string) {
 	l.forgetLeader(node)
 	v := l.view()
@@ -253,6 +252,8 @@ func (l *link) lost(ctx actor.Context, node string) {
 		case r.node != node:
 		case r.kind == commit:
 			l.fail(ctx, id, journal.ErrUnknownOutcome)
+		case r.kind == heartbeat && id != l.lastHeartbeat:
+			l.remove(id)
 		default:
 			l.forward(ctx, id, "", v)
 		}
@@ -262,6 +263,10 @@ func (l *link) lost(ctx actor.Context, node string) {
 // expired fails a request that timed out.
 func (l *link) expired(ctx actor.Context, id uint64) {
 	r := l.pending[id]
+	if r.kind == heartbeat { // the node may have responded to later ones
+		l.remove(id)
+		return
+	}
 	l.forgetLeader(r.node) // the next request rediscovers the leader
 	if r.kind == commit {
 		l.fail(ctx, id, journal.ErrUnknownOutcome)

@@ -183,12 +183,35 @@ func TestAHeartbeatFindsTheNextLeader(t *testing.T) {
 			t.Fatalf("%q got the request %v, want one to a server other than the leader", node, e)
 		}
 		w.respond(leader, heard(late.Id))
-		if got := w.kit.Messages(requester); len(got) > 0 {
-			t.Errorf("got a reply for a superseded heartbeat: %v, want none", got)
+		if got := w.reply().(liveness.Heard); got.Number != 2 {
+			t.Errorf("got %+v, want the late response to heartbeat 2", got)
 		}
 		w.respond(node, heard(e.Id))
 		if got := w.reply().(liveness.Heard); got.Number != 3 {
 			t.Errorf("unexpectedly received %+v", got)
+		}
+	})
+}
+
+// The test sends a heartbeat every second, and the leader responds to none until the first has timed out.
+func TestALateResponseToAHeartbeatIsDelivered(t *testing.T) {
+	run(t, func(w *world) {
+		w.leader = "n2"
+		var ids []uint64
+		for number := range uint64(liveness.ResponseTimeout / liveness.Every) {
+			w.kit.TellFrom(requester, liveness.Heartbeat{Node: "n9", Number: number})
+			ids = append(ids, w.expectRequestTo("n2").Id)
+			w.kit.Advance(liveness.Every)
+		}
+		for _, id := range ids[:2] {
+			w.respond("n2", envelope.Answer(messages.EnvelopeKind_ENVELOPE_KIND_HEARTBEAT_HEARD, id, envelope.EncodeHeard(liveness.Heard{Lease: time.Second})))
+		}
+		if got := w.reply().(liveness.Heard); got.Number != 1 {
+			t.Errorf("got %+v, want the response to heartbeat 1, from whose sending the lease counts", got)
+		}
+		w.kit.Tell(link.Lost{Node: "n2"})
+		if _, e := w.nextRequest(); e == nil || e.Id != ids[len(ids)-1] {
+			t.Errorf("sent %v after the leader was lost, want only the latest heartbeat", e)
 		}
 	})
 }

@@ -56,13 +56,14 @@ type view struct {
 // state tracks the requests that this node has forwarded to the leader, and follows redirects to find that leader.
 // Its methods do no I/O.
 type state struct {
-	self         string // this node's name
-	lastID       uint64
-	pending      map[uint64]*request
-	pendingBytes int
-	leader       string        // the leader according to other nodes' redirects
-	epoch        journal.Epoch // the epoch of that redirect
-	turn         int           // round-robin position in view.servers
+	self          string // this node's name
+	lastID        uint64
+	lastHeartbeat uint64 // the ID of the latest heartbeat
+	pending       map[uint64]*request
+	pendingBytes  int
+	leader        string        // the leader according to other nodes' redirects
+	epoch         journal.Epoch // the epoch of that redirect
+	turn          int           // round-robin position in view.servers
 }
 
 // newState numbers requests from first+1. The link chooses first at random, so that a late response to a request from

@@ -9,9 +9,6 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
-// responseTimeout is how long a heartbeat waits for its response. A later lease would be nearly expired.
-const responseTimeout = 10 * time.Second
-
 // state tracks heartbeats and the lease: the leader's time-limited permission to run at-most-once pods, which
 // must never run on two nodes at a time. Its methods read no clock and do no I/O.
 type state struct {
@@ -46,7 +43,7 @@ func hash(uid string) uint64 {
 func (s *state) send(now time.Time) uint64 {
 	s.number++
 	for n, at := range s.sent {
-		if now.Sub(at) > responseTimeout {
+		if now.Sub(at) > liveness.ResponseTimeout {
 			delete(s.sent, n)
 		}
 	}
