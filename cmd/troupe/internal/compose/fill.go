@@ -18,7 +18,6 @@ import (
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/volume"
-	"github.com/troupe-sh/troupe/internal/volumetar"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
@@ -42,7 +41,7 @@ func (f fill) failure(err error) error {
 	return fmt.Errorf("import %s: %w\nrun the command again to repeat the import; x-troupe.size sets the PVC's size", f.source, err)
 }
 
-// isRequested reports whether the user has named this PVC or mount. Only then may the copy stop services and replace data.
+// isRequested reports whether the user has named this PVC or mount. Only then may the copy stop the users of its source.
 func (f fill) isRequested() bool { return f.replaces || isChosen(f.claim) }
 
 // planImportFlags adds the fills of --import.
@@ -118,7 +117,10 @@ func (u *up) checkFill(ctx context.Context, f fill) error {
 		if !f.isRequested() && pinnedNode(o) == u.node {
 			return fmt.Errorf(`%s uses %s, so a copy could miss its writes: run "%s" first`, keyOf(o), f.source, u.downCommand())
 		}
-		if f.isRequested() && handled[keyOf(o)] == nil {
+	}
+	for _, o := range u.owned {
+		mustStop := f.isRequested() && slices.Contains(users, o) || u.mountsUnfilled(f, o)
+		if mustStop && handled[keyOf(o)] == nil {
 			return fmt.Errorf(`%s must stop while %s is copied: include its service in "troupe compose up"`, keyOf(o), f.source)
 		}
 	}
@@ -141,20 +143,15 @@ func (u *up) checkFill(ctx context.Context, f fill) error {
 	return err
 }
 
-// fillVolume copies the files. An unrecorded copy of a chosen mount is replaced, because the services may have
-// returned to the directory since.
+// fillVolume copies the files. What an existing PVC has is kept like the data of a deleted one.
 func (u *up) fillVolume(ctx context.Context, f fill) error {
 	name := f.claim.GetName()
 	existed := u.existing[keyOf(f.claim)] != nil
-	o := sdk.ImportOptions{Node: u.nodeFor(ctx, f), Replace: existed && f.isRequested()}
-	filled := false
+	o := sdk.ImportOptions{Node: u.nodeFor(ctx, f), Replace: existed}
 	if existed {
-		// An interrupted import may have succeeded, or may still hold the volume.
+		// An interrupted import may still hold the volume.
 		stop := output.Await(u.ErrOut, "an earlier import into PVC %s to end", name)
 		err := poll(ctx, 2*persistent.UploadTimeout, func(ctx context.Context) (bool, error) {
-			if filled = !o.Replace && u.hasFiles(ctx, name); filled {
-				return true, nil
-			}
 			_, err := u.client.ImportVolume(ctx, u.namespace, name, nil, sdk.ImportOptions{Node: o.Node, Replace: o.Replace, DryRun: true})
 			return err == nil, err
 		})
@@ -162,9 +159,6 @@ func (u *up) fillVolume(ctx context.Context, f fill) error {
 		if err != nil {
 			return err
 		}
-	}
-	if filled {
-		return nil
 	}
 	u.report("copying %s into %s", f.source, keyOf(f.claim))
 	var record copyRecord
@@ -190,21 +184,6 @@ func (u *up) recordFill(ctx context.Context, f fill) error {
 		setAnnotation(f.claim, importedFromAnnotation, f.source)
 	}
 	return u.apply(ctx, f.claim)
-}
-
-// hasFiles reports whether a PVC is known to have files.
-func (t *target) hasFiles(ctx context.Context, claim string) bool {
-	export, err := t.client.ExportVolume(sdk.WithWarnings(ctx, func(string) {}), t.namespace, claim)
-	if err != nil {
-		return false
-	}
-	defer export.Close()
-	archive := volumetar.NewReader(export, &volumetar.Warnings{})
-	for {
-		if entry, err := archive.Next(); err != nil || entry.Path != "." {
-			return err == nil
-		}
-	}
 }
 
 // nodeFor returns the node on which the PVC's services have their host paths or other volumes. The server cannot

@@ -124,6 +124,11 @@ func storageRequest(claim *object) *resource.Quantity {
 	return decode[corev1.PersistentVolumeClaim](claim).Spec.Resources.Requests.Storage()
 }
 
+// boundVolume returns the name of a PVC's PersistentVolume, or "".
+func boundVolume(claim *object) string {
+	return decode[corev1.PersistentVolumeClaim](claim).Spec.VolumeName
+}
+
 // pinnedNode returns the node that has a workload's bind mounts, or "".
 func pinnedNode(workload *object) string {
 	required := decode[corev1.NodeSelector](workload, "spec", "template", "spec", "affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution")

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/localfiles"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
@@ -16,11 +17,15 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-// A directory that all services mount read-only has no data of the app, so "up" copies it again when it has changed.
+// A directory that all services mount read-only has no data of the app, so "up" copies it again when it has changed,
+// or when the PVC has gone back to an earlier copy.
 // It first compares the PVC's files with those of the last copy, because the PVC may have been filled otherwise since.
 
 // copyRecordAnnotation of such a PVC describes its last copy, as STAMP/DIGEST.
 const copyRecordAnnotation = "compose.troupe.sh/copy"
+
+// comparedAnnotation of such a PVC is the Disk of the [persistent.Origin] after which it was found to be up to date.
+const comparedAnnotation = "compose.troupe.sh/compared"
 
 type copyRecord struct {
 	stamp  string // of the source's listing, which saves reading unchanged files
@@ -85,33 +90,47 @@ func (u *up) planRecopies(ctx context.Context) {
 	}
 }
 
-// needsRecopy reports whether a directory has changed since its last copy. The error is the reason to keep that copy.
+// needsRecopy reports whether a PVC lacks the current files of its directory. The error is the reason to keep its data.
 func (u *up) needsRecopy(ctx context.Context, f fill) (bool, error) {
-	last := storedRecord(f.claim)
+	last, rolledBack := storedRecord(f.claim), u.mayBeRolledBack(f.claim)
 	switch {
 	case f.source == "":
 		return false, errors.New("it is missing")
-	case last.digest == "":
+	case last.digest == "" && !rolledBack:
 		return false, errors.New("its last copy was not recorded")
 	}
 	defer output.Await(u.ErrOut, "the comparison of %s with its copy", f.source)()
 	current, err := recordOf(ctx, f.source, last)
-	if err != nil || current.digest == last.digest {
+	if err != nil || current.digest == last.digest && !rolledBack {
 		return false, err
 	}
 	if files, err := localfiles.Scan(ctx, f.source, &volumetar.Warnings{}); err == nil && files.IsEmpty() {
 		return false, errors.New("it is empty")
 	}
-	if err := u.checkFill(ctx, f); err != nil {
-		return false, err
-	}
 	switch stored, err := u.digestOf(ctx, f.claim); {
 	case err != nil:
 		return false, fmt.Errorf("the PVC cannot be read (%w)", err)
+	case rolledBack && stored == current.digest:
+		current.store(f.claim)
+		setAnnotation(f.claim, comparedAnnotation, u.dataOrigins[f.claim.GetName()].Disk)
+		return false, nil
+	case rolledBack: // its files are those of an earlier copy
 	case stored != last.digest && stored != current.digest: // the latter after an interruption
 		return false, errors.New("the PVC has other files than its last copy")
 	}
-	return true, nil
+	err = u.checkFill(ctx, f)
+	return err == nil, err
+}
+
+// mayBeRolledBack reports whether a restore, failover or adoption may have taken a PVC back to an earlier copy of its
+// directory since "up" last compared the two. A PVC that has had other data than such copies does not count.
+func (u *up) mayBeRolledBack(claim *object) bool {
+	annotations, origin := claim.GetAnnotations(), u.dataOrigins[claim.GetName()]
+	if origin.Verb == "" || origin.Verb == persistent.Import || origin.Disk == annotations[comparedAnnotation] {
+		return false
+	}
+	createdByRestore := annotations[importAnnotation] == "" && origin.Verb == persistent.Restore
+	return annotations[copyRecordAnnotation] != "" || createdByRestore
 }
 
 // resumeAfterRecopy starts the previous version of a skipped service if only a read-only directory's copy has stopped it.

@@ -15,6 +15,7 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 	"k8s.io/utils/ptr"
 
+	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/project"
 )
@@ -48,6 +49,8 @@ type up struct {
 	withDependencies *convert.Plan // the plan before --no-deps has narrowed it
 
 	imageErrors map[string]error // by deployed service: why its image is unavailable
+
+	dataOrigins map[string]persistent.Origin // of the existing copies of directories, by PVC
 
 	unenforced []*object // the planned PVCs whose size has caused a warning
 
@@ -220,7 +223,7 @@ func (u *up) planServices(ctx context.Context, whole *convert.Plan, names []stri
 	if u.skipDependencies && len(names) > 0 {
 		u.plan = narrowPlan(u.plan, sets.New(names...))
 	}
-	return u.prepareClaims()
+	return u.prepareClaims(ctx)
 }
 
 // completePlan builds and pulls the images, and adds to the plan what depends on them. It changes no service.

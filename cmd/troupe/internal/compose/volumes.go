@@ -17,7 +17,10 @@ import (
 )
 
 // prepareClaims adapts the planned PVCs to the existing ones, and plans their fills. Only a new PVC gets its directory's files.
-func (u *up) prepareClaims() error {
+func (u *up) prepareClaims(ctx context.Context) error {
+	if err := u.readDataOrigins(ctx); err != nil {
+		return err
+	}
 	for _, claim := range ofKind(u.plan.Shared, kindPVC) {
 		directory := u.directoryOf(claim)
 		if live := u.existing[keyOf(claim)]; live != nil {
@@ -29,6 +32,9 @@ func (u *up) prepareClaims() error {
 		} else if directory != "" {
 			setAnnotation(claim, importAnnotation, importPending)
 		}
+		if awaitsImport(claim) && u.isAlreadyFilled(claim) {
+			setAnnotation(claim, importAnnotation, importDone)
+		}
 		if directory != "" && awaitsImport(claim) {
 			u.fills = append(u.fills, fill{claim: claim, source: directory})
 		}
@@ -38,7 +44,10 @@ func (u *up) prepareClaims() error {
 
 // keepRecords copies the annotations of earlier runs to the planned PVC.
 func (u *up) keepRecords(claim, live *object) {
-	names := []string{importAnnotation, importedFromAnnotation, copyRecordAnnotation}
+	names := []string{importAnnotation, importedFromAnnotation}
+	if u.isReadOnlyCopy(claim) { // once a service can write to the PVC, it is no longer a mere copy
+		names = append(names, copyRecordAnnotation, comparedAnnotation)
+	}
 	if u.copyBinds == nil { // a run on another computer must not make later runs copy all bind mounts
 		names = append(names, convert.ChosenAnnotation)
 	}
@@ -133,6 +142,9 @@ func (u *up) provideVolumes(ctx context.Context, claims []*object) error {
 		if err := u.patch(ctx, claim, fmt.Sprintf(`{"metadata": {"annotations": {%q: %q}}}`, importAnnotation, importOutdated)); err != nil {
 			return err
 		}
+	}
+	if err := u.removeEarlyUsers(ctx); err != nil {
+		return err
 	}
 	if err := u.applyAll(ctx, claims); err != nil {
 		return err

@@ -1,0 +1,64 @@
+package compose
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/troupe-sh/troupe/api/persistent"
+)
+
+// A directory's first copy counts as done when "up" or the server has recorded its end. Files in the PVC prove
+// nothing, because a pod can have written them to the empty volume.
+
+// readDataOrigins sets [up.dataOrigins], if the plan has an existing copy of a directory.
+func (u *up) readDataOrigins(ctx context.Context) error {
+	isExistingCopy := func(claim *object) bool { return u.copiedDirectory(claim) != "" && u.existing[keyOf(claim)] != nil }
+	copies := filter(ofKind(u.plan.Shared, kindPVC), isExistingCopy)
+	if len(copies) == 0 {
+		return nil
+	}
+	volumes, err := u.client.Volumes(ctx, u.namespace)
+	if err != nil {
+		return fmt.Errorf("list the volumes of namespace %s: %w", u.namespace, err)
+	}
+	u.dataOrigins = map[string]persistent.Origin{}
+	for _, claim := range copies {
+		bound := boundVolume(u.existing[keyOf(claim)])
+		for _, v := range volumes {
+			if v.Name == bound {
+				u.dataOrigins[claim.GetName()] = persistent.Origin{Verb: persistent.Verb(v.Origin), Disk: v.OriginId}
+			}
+		}
+	}
+	return nil
+}
+
+// isAlreadyFilled reports whether a PVC that awaits its first copy can do without it, because an interrupted run has
+// finished the copy, or the user has imported or restored the data. Two kinds of copy are repeated regardless: the
+// services may have returned to a chosen mount's directory, and a read-only directory needs its [copyRecord].
+func (u *up) isAlreadyFilled(claim *object) bool {
+	return u.dataOrigins[claim.GetName()].Verb.Replaces() && !isChosen(claim) && !u.isReadOnlyCopy(claim)
+}
+
+// mountsUnfilled reports whether a workload would use the PVC of a fill before that PVC has its first data.
+func (u *up) mountsUnfilled(f fill, workload *object) bool {
+	isFirst := f.isBindMount() || u.existing[keyOf(f.claim)] == nil
+	return isFirst && slices.Contains(claimsOf(templateOf(workload).Spec), f.claim.GetName())
+}
+
+// removeEarlyUsers deletes the workloads that would start on an empty PVC, as after its predecessor was deleted.
+// [up.startServices] re-creates them.
+func (u *up) removeEarlyUsers(ctx context.Context) error {
+	early := filter(u.owned, func(o *object) bool {
+		return slices.ContainsFunc(u.fills, func(f fill) bool { return u.mountsUnfilled(f, o) })
+	})
+	if err := u.removeAll(ctx, early, nil); err != nil {
+		return err
+	}
+	u.owned = filter(u.owned, func(o *object) bool { return !slices.Contains(early, o) })
+	for _, o := range early {
+		delete(u.existing, keyOf(o))
+	}
+	return nil
+}
