@@ -12,6 +12,9 @@ const (
 	ThinParameter = "thin"
 	// ThinAnnotation of a PVC applies if its StorageClass does not set [ThinParameter].
 	ThinAnnotation = "troupe.sh/thin"
+	// ChosenThinAnnotation of a Compose project's PVC is "true" if the user has set x-troupe.thin. Its [ThinAnnotation]
+	// does not show that, because a volume without a size has it too.
+	ChosenThinAnnotation = "compose.troupe.sh/thin"
 	// DefaultSizeAnnotation of a PVC is [DefaultSize] if "troupe compose" set the request because the user chose none.
 	DefaultSizeAnnotation = "compose.troupe.sh/default-size"
 	// DefaultSize is generous, because Docker's volumes have no limit and a thin volume reserves no space.

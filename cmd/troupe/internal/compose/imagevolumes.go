@@ -8,10 +8,6 @@ import (
 	"maps"
 	"slices"
 
-	"k8s.io/apimachinery/pkg/api/resource"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-
-	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 )
 
@@ -151,13 +147,6 @@ func (u *up) claimObjectsOf(s convert.Service) (claims []*object) {
 		}
 	}
 	return claims
-}
-
-func setStorageRequest(claim *object, size resource.Quantity) error {
-	if !size.Equal(resource.MustParse(persistent.DefaultSize)) {
-		unstructured.RemoveNestedField(claim.Object, "metadata", "annotations", persistent.DefaultSizeAnnotation)
-	}
-	return unstructured.SetNestedField(claim.Object, size.String(), "spec", "resources", "requests", "storage")
 }
 
 // warnOfUnmountedData names the PVCs that removed or renamed services leave unused, and the anonymous volumes that

@@ -28,7 +28,7 @@ func (u *up) sizeImageVolumes(ctx context.Context, volumes []imageVolume, namesp
 	if err != nil {
 		return nil, err
 	}
-	budget, err := u.readStorageBudget(ctx, class)
+	budget, err := u.readStorageBudget(ctx, class, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -84,8 +84,8 @@ func (u *up) builtInClass(ctx context.Context) (class storagev1.StorageClass, _ 
 	return slices.MaxFunc(defaults, func(a, b storagev1.StorageClass) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) }), nil
 }
 
-// readStorageBudget returns what remains after the volumes that the file lists.
-func (u *up) readStorageBudget(ctx context.Context, class storagev1.StorageClass) (*storageBudget, error) {
+// readStorageBudget returns what remains after the volumes that the file lists, except for those in unsized.
+func (u *up) readStorageBudget(ctx context.Context, class storagev1.StorageClass, unsized []*object) (*storageBudget, error) {
 	quotas, err := u.kube.CoreV1().ResourceQuotas(u.namespace).List(ctx, metav1.ListOptions{})
 	if ignoreForbidden(err) != nil {
 		return nil, err
@@ -99,6 +99,9 @@ func (u *up) readStorageBudget(ctx context.Context, class storagev1.StorageClass
 		budget.scarce = true
 	}
 	for _, claim := range ofKind(u.plan.Shared, kindPVC) {
+		if slices.Contains(unsized, claim) {
+			continue
+		}
 		budget.bytes -= storageRequest(claim).Value()
 		if live := u.existing[keyOf(claim)]; live != nil {
 			budget.bytes += storageRequest(live).Value()

@@ -11,9 +11,9 @@ import (
 
 const (
 	mebibyte = 1 << 20
-	// The bounds of a size that "up" chooses for an empty volume.
+	// The bounds of a size that "up" chooses for an empty volume. It is reserved, so it must fit a small node.
 	minChosenSize = 16 * mebibyte
-	maxChosenSize = 10 << 30
+	maxChosenSize = 1 << 30
 
 	unlimited = math.MaxInt64
 )
@@ -22,7 +22,7 @@ const (
 type storageBudget struct {
 	bytes, claims    int64 // what the ResourceQuotas leave
 	minSize, maxSize int64 // of one PVC
-	// scarce means that the default size would use up a quota or reserve space.
+	// scarce means that the default size would be enforced, and so use up a quota or reserve space.
 	scarce bool
 }
 
@@ -50,6 +50,7 @@ func newStorageBudget(class string, quotas []corev1.ResourceQuota, ranges []core
 			b.minSize = max(b.minSize, limit.Min.Storage().Value())
 			if size, limited := limit.Max[corev1.ResourceStorage]; limited {
 				b.maxSize = min(b.maxSize, size.Value())
+				b.scarce = true
 			}
 		}
 	}

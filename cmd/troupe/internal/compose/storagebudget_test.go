@@ -20,7 +20,7 @@ func TestAnImageVolumeGetsASizeThatFits(t *testing.T) {
 		{"no storage quota", "pods", "1", empty, "100Gi"},
 		{"another class's quota", "nfs.storageclass.storage.k8s.io/requests.storage", "0", empty, "100Gi"},
 		{"half of its class's quota", "local.storageclass.storage.k8s.io/requests.storage", "1Gi", empty, "512Mi"},
-		{"a large quota", "requests.storage", "1Ti", empty, "10Gi"},
+		{"a large quota", "requests.storage", "1Ti", empty, "1Gi"},
 		{"two volumes", "requests.storage", "1Gi", sizeRequest{preferred: defaultSize, sharers: 2}, "256Mi"},
 		{"a chosen size", "requests.storage", "1Gi", sizeRequest{preferred: 1 << 30, chosen: true, sharers: 1}, "1Gi"},
 		{"a chosen size beyond the quota", "requests.storage", "1Gi", sizeRequest{preferred: 2 << 30, chosen: true, sharers: 1}, "512Mi"},

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	apitypes "k8s.io/apimachinery/pkg/types"
 
 	"github.com/troupe-sh/troupe/api/persistent"
@@ -39,7 +38,10 @@ func (u *up) prepareClaims(ctx context.Context) error {
 			u.fills = append(u.fills, fill{claim: claim, source: directory})
 		}
 	}
-	return u.planImportFlags()
+	if err := u.planImportFlags(); err != nil {
+		return err
+	}
+	return u.sizeNewVolumes(ctx)
 }
 
 // keepRecords copies the annotations of earlier runs to the planned PVC.
@@ -58,25 +60,6 @@ func (u *up) keepRecords(claim, live *object) {
 	}
 }
 
-// keepSize keeps the live PVC's request if it would shrink, or if it would grow to the default size and reserve
-// all of that, as a PVC from "troupe volume import --size" would.
-func keepSize(claim, live *object) error {
-	size := storageRequest(live)
-	growth := storageRequest(claim).Cmp(*size)
-	isThin := live.GetAnnotations()[persistent.ThinAnnotation] == "true"
-	reservesDefault := growth > 0 && hasDefaultSize(claim) && !isThin
-	if !isThin { // the annotation cannot change an existing volume, and would mislead the next run
-		unstructured.RemoveNestedField(claim.Object, "metadata", "annotations", persistent.ThinAnnotation)
-	}
-	if reservesDefault {
-		unstructured.RemoveNestedField(claim.Object, "metadata", "annotations", persistent.DefaultSizeAnnotation)
-	}
-	if growth < 0 || reservesDefault {
-		return unstructured.SetNestedField(claim.Object, size.String(), "spec", "resources", "requests", "storage")
-	}
-	return nil
-}
-
 // warnOfUnenforcedSize warns if applying claim does not limit the existing volume to the size that the file chooses.
 func (u *up) warnOfUnenforcedSize(claim, live *object) {
 	if hasDefaultSize(claim) {
@@ -87,6 +70,9 @@ func (u *up) warnOfUnenforcedSize(claim, live *object) {
 		return fmt.Sprintf("troupe -n %s volume %s %s %[3]s.tar", u.namespace, verb, claim.GetName())
 	}
 	switch {
+	case storageRequest(live).Cmp(*size) > 0 && isPending(live):
+		u.warn(`%s cannot shrink, but has no data yet: to re-create it with %s, run "troupe -n %s delete pvc %s", and repeat this "up"`,
+			keyOf(claim), size, u.namespace, claim.GetName())
 	case storageRequest(live).Cmp(*size) > 0:
 		u.warn(`%s cannot shrink, so x-troupe.size is not enforced: to re-create it with %s of reserved space, run "%s", `+
 			`then "%s && troupe -n %s delete pvc %s && %s --size %s", then repeat this "up", which first asks you to label the PVC`,

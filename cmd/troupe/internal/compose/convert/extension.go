@@ -21,7 +21,7 @@ const extensionKey = "x-troupe"
 
 var (
 	// storageKeys are valid on a volume, on a service for its PVCs, and at the top level for all PVCs.
-	storageKeys = []string{"size", "backup", "standby", "failover"}
+	storageKeys = []string{"size", "thin", "backup", "standby", "failover"}
 	serviceKeys = append([]string{"host", "port", "sleep", "stable_ip", copyBindsKey}, storageKeys...)
 
 	storageAnnotations = map[string]string{
@@ -86,6 +86,11 @@ func (s *settings) set(key string, value any) error {
 		}
 		s.stableIP = text == "true"
 		s.podIP = text == "false"
+	case "thin":
+		if text != "true" && text != "false" {
+			return errors.New("must be true or false")
+		}
+		s.storage[key] = text
 	case "size":
 		// The lower bound catches a missing unit, and "500m", which Kubernetes reads as half a byte.
 		if size, err := resource.ParseQuantity(text); err != nil || size.CmpInt64(16<<20) < 0 || size.CmpInt64(volumepolicy.Largest) > 0 {

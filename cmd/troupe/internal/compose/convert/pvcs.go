@@ -64,8 +64,13 @@ func (s *service) expectsCopies(m mount) bool {
 
 func (c *converter) addPVCs() {
 	for _, name := range sortedKeys(c.pvcs) {
-		annotations := map[string]string{dockercompat.ThinAnnotation: "true"}
-		if c.pvcSetting(name, "size") == "" {
+		annotations := map[string]string{}
+		if c.pvcSetting(name, "thin") == "true" {
+			annotations[dockercompat.ThinAnnotation] = "true"
+			annotations[persistent.ChosenThinAnnotation] = "true"
+		}
+		if c.pvcSetting(name, "size") == "" { // a plain directory, for which nothing is reserved
+			annotations[dockercompat.ThinAnnotation] = "true"
 			annotations[persistent.DefaultSizeAnnotation] = persistent.DefaultSize
 		}
 		if directory := c.pvcs[name].directory; directory != "" {
