@@ -66,7 +66,7 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 		}
 	})
 	if err != nil {
-		report = order.Report{Error: err.Error()}
+		report = order.Report{Error: describe(err)}
 	}
 	return send(report)
 }
@@ -92,15 +92,16 @@ func execute(ctx context.Context, o order.Order, askAgent func(order.Report) err
 		return report, fmt.Errorf("open the repository: %w", err)
 	}
 	defer func() { _ = r.Close(ctx) }() // all is flushed by then
+	if o.Verb == order.Maintain {
+		report.Maintained, err = maintain(ctx, r.(repo.DirectRepository))
+		return report, err
+	}
 	all, err := snapshots(ctx, r)
 	switch {
 	case err != nil:
 		return report, fmt.Errorf("list the backups: %w", err)
 	case o.Verb == order.BackUp:
 		return backUp(ctx, r, o, all, askAgent)
-	case o.Verb == order.Maintain: // after the listing, because Kopia would take an unreadable snapshot for garbage
-		report.Maintained, err = maintain(ctx, r.(repo.DirectRepository))
-		return report, err
 	case o.Verb == order.Restore:
 		return restore(ctx, r, o, all)
 	}

@@ -118,7 +118,18 @@ func (b *bucket) PutBlob(ctx context.Context, id blob.ID, data blob.Bytes, o blo
 	if err != nil {
 		return err
 	}
-	return s.PutBlob(ctx, id, data, o)
+	// Kopia would read the time also after a refused upload, and report only that the object does not exist.
+	modTime := o.GetModTime
+	o.GetModTime = nil
+	if err := s.PutBlob(ctx, id, data, o); err != nil {
+		return asFullBucket(b.options.BucketName, err)
+	}
+	if modTime == nil {
+		return nil
+	}
+	stored, err := s.GetMetadata(ctx, id)
+	*modTime = stored.Timestamp
+	return err
 }
 
 // markerTimeout ends Kopia's retries of a refused deletion early.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/kopia/kopia/repo"
 	"github.com/kopia/kopia/repo/blob"
+	"github.com/kopia/kopia/repo/maintenance"
 )
 
 // Kopia groups its index blobs into epochs. It compacts each old epoch into one blob, and every eight of those into a
@@ -16,6 +17,7 @@ import (
 
 // indexState is what the maintenance needs to know of the index.
 type indexState struct {
+	writeEpoch int
 	watermark  time.Time
 	superseded []blob.ID // no client has had a use for these for a day
 }
@@ -32,7 +34,7 @@ func readIndexState(ctx context.Context, w repo.DirectRepositoryWriter) (indexSt
 	if err != nil {
 		return indexState{}, err
 	}
-	state := indexState{watermark: current.DeletionWatermark}
+	state := indexState{writeEpoch: current.WriteEpoch, watermark: current.DeletionWatermark}
 	for _, checkpoint := range current.LongestRangeCheckpointSets {
 		if w.Time().Sub(blob.MaxTimestamp(checkpoint.Blobs)) < day {
 			continue
@@ -49,6 +51,45 @@ func readIndexState(ctx context.Context, w repo.DirectRepositoryWriter) (indexSt
 		}
 	}
 	return state, nil
+}
+
+// errIndexMissing is the reason to leave a repository alone whose packs would look like garbage.
+var errIndexMissing = errors.New("nothing was deleted, because the index is incomplete")
+
+const indexAdvice = "finish copying the repository, put its files x* back, or back up to a new location"
+
+// checkIndex fails if an index blob is missing. Otherwise it returns those that the repository needs.
+func checkIndex(ctx context.Context, r blob.Reader) (inventory, error) {
+	needed, err := readInventory(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	present, err := blob.ListAllBlobs(ctx, r, indexPrefix)
+	if err != nil {
+		return nil, err
+	}
+	ids := blob.IDsFromMetadata(present)
+	needed.add(ids...)
+	if missing := needed.without(ids); len(missing) > 0 {
+		return nil, fmt.Errorf("%w (%s is missing): %s", errIndexMissing, missing[0], indexAdvice)
+	}
+	return needed, nil
+}
+
+// checkUnowned fails if a repository lacks an owner only because Kopia keeps the owner in the index.
+func checkUnowned(ctx context.Context, r blob.Reader, schedule *maintenance.Schedule, index inventory) error {
+	if len(schedule.Runs) > 0 {
+		return fmt.Errorf("%w (the owner of the maintenance is missing): %s", errIndexMissing, indexAdvice)
+	}
+	if len(index) > 0 {
+		return nil
+	}
+	return r.ListBlobs(ctx, "", func(m blob.Metadata) error {
+		if isPack(m.BlobID) {
+			return fmt.Errorf("%w (there is data, but no index): %s", errIndexMissing, indexAdvice)
+		}
+		return nil
+	})
 }
 
 // checkWatermark fails if the clock is behind the deletion watermark. A new deletion would then take effect without

@@ -4,22 +4,27 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"strings"
 	"time"
 
 	"github.com/kopia/kopia/repo"
 	"github.com/kopia/kopia/repo/blob"
 	"github.com/kopia/kopia/repo/maintenance"
-	"github.com/kopia/kopia/snapshot/snapshotmaintenance"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/troupe-sh/troupe/messages"
 )
 
-// Maintenance is the only code that deletes indexed data. Kopia marks a content that no snapshot needs as
-// deleted. Two runs later it moves its "deletion watermark" past that mark, and deletes the packs that have no other
-// content. These delays protect the clients that use the repository meanwhile, and they rest on the clock.
+// Maintenance is the only code that deletes indexed data. That takes five daily runs:
+//
+//  1. finds a content that no snapshot needs;
+//  2. finds it again, and marks it as deleted;
+//  3. would take back the mark, if a backup had meanwhile reused the content;
+//  4. moves Kopia's "deletion watermark" past the mark, and finds the pack unreferenced;
+//  5. finds that again, and deletes the pack.
+//
+// These delays protect the clients that use the repository meanwhile, and the backups that one listing omits. They rest
+// on the clock.
 
 const (
 	day = 24 * time.Hour
@@ -38,15 +43,19 @@ const (
 func maintain(ctx context.Context, r repo.DirectRepository) (*messages.RepositoryMaintained, error) {
 	result := &messages.RepositoryMaintained{}
 	err := repo.DirectWriteSession(ctx, r, repo.WriteSessionOptions{Purpose: "maintenance"}, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
+		index, err := checkIndex(ctx, w.BlobReader())
+		if err != nil {
+			return err
+		}
 		schedule, err := maintenance.GetSchedule(ctx, w)
 		if err != nil {
 			return err
 		}
-		if result.Skipped, err = takeTurn(ctx, w, schedule); err != nil {
+		if result.Skipped, err = takeTurn(ctx, w, schedule, index); err != nil {
 			return err
 		}
 		if result.Skipped == "" {
-			return reclaim(ctx, w)
+			return reclaim(ctx, w, index)
 		}
 		if last := lastRun(schedule, w.Time()); !last.IsZero() {
 			result.LastRun = timestamppb.New(last)
@@ -57,7 +66,7 @@ func maintain(ctx context.Context, r repo.DirectRepository) (*messages.Repositor
 		return nil, ctx.Err()
 	}
 	if err != nil {
-		result.Error = err.Error()
+		result.Error = describe(err)
 	}
 	return result, r.BlobReader().ListBlobs(ctx, "", func(m blob.Metadata) error {
 		result.Bytes += m.Length
@@ -66,14 +75,18 @@ func maintain(ctx context.Context, r repo.DirectRepository) (*messages.Repositor
 }
 
 // takeTurn makes this cluster the owner of the maintenance, or returns why it must not run now.
-func takeTurn(ctx context.Context, w repo.DirectRepositoryWriter, schedule *maintenance.Schedule) (skipped string, err error) {
+func takeTurn(ctx context.Context, w repo.DirectRepositoryWriter, schedule *maintenance.Schedule, index inventory) (skipped string, err error) {
 	params, err := maintenance.GetParams(ctx, w)
 	if err != nil {
 		return "", err
 	}
 	self := w.ClientOptions().UsernameAtHost()
 	switch {
-	case params.Owner == "" || params.Owner == self:
+	case params.Owner == self:
+	case params.Owner == "":
+		if err := checkUnowned(ctx, w.BlobReader(), schedule, index); err != nil {
+			return "", err
+		}
 	case !strings.HasPrefix(params.Owner, snapshotOwner+"@"+clusterHostPrefix):
 		return fmt.Sprintf(`the Kopia user %s owns it: run it there, or hand it over with "kopia maintenance set --owner=%s"`, params.Owner, self), nil
 	case isOwnerActive(schedule, w.Time()):
@@ -111,17 +124,13 @@ func checkPreconditions(ctx context.Context, w repo.DirectRepositoryWriter) erro
 }
 
 // reclaim deletes what no backup needs.
-func reclaim(ctx context.Context, w repo.DirectRepositoryWriter) error {
-	// Kopia's own rewriting of packs is turned off in favour of repack. It precedes the deletions, so it would stop
-	// them in a full repository. It also renews the marks of deleted contents, which then stay in a small repository.
-	safety := maintenance.SafetyFull
-	safety.RewriteMinAge = math.MaxInt64
-	const ignoreOwner = false
-	if err := snapshotmaintenance.Run(ctx, w, maintenance.ModeFull, ignoreOwner, safety); err != nil {
+func reclaim(ctx context.Context, w repo.DirectRepositoryWriter, index inventory) error {
+	// The next run relies on this listing.
+	if err := updateInventory(ctx, w.BlobStorage(), func(stored inventory) { stored.add(index.names()...) }); err != nil {
 		return err
 	}
-	if err := deleteSupersededIndexes(ctx, w); err != nil {
-		return fmt.Errorf("delete superseded indexes: %w", err)
+	if err := collectGarbage(ctx, w); err != nil {
+		return err
 	}
 	if err := repack(ctx, w); err != nil {
 		return fmt.Errorf("repack partly used files: %w", err)

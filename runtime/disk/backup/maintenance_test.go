@@ -51,7 +51,7 @@ func (b *agingBucket) maintainAfter(days int64, cluster string) *messages.Reposi
 	t, ctx := b.t, b.t.Context()
 	b.days.Add(days)
 	o := order.Order{Verb: order.Maintain, Cluster: cluster, Bucket: b.Bucket, Private: t.TempDir()}
-	config := must.Get(writeConfig(ctx, must.Get(storageOf(ctx, o))(t), o))(t)
+	config := must.Get(writeConfig(ctx, newBufferedStorage(must.Get(storageOf(ctx, o))(t)), o))(t)
 	r := must.Get(repo.Open(ctx, config, b.Key, &repo.Options{DisableRepositoryLog: true, TimeNowFunc: b.Now}))(t)
 	result := must.Get(maintain(ctx, r.(repo.DirectRepository)))(t)
 	must.Succeed(t, r.Close(ctx), b.repo.Refresh(ctx))
@@ -60,8 +60,7 @@ func (b *agingBucket) maintainAfter(days int64, cluster string) *messages.Reposi
 
 // collectGarbage runs the maintenance until expired backups are deleted, and returns the repository's size.
 func (b *agingBucket) collectGarbage() (bytes int64) {
-	b.days.Add(1)
-	for range 3 {
+	for range 5 {
 		result := b.maintainAfter(1, "one")
 		if result.Error != "" || result.Skipped != "" {
 			b.t.Fatalf("the maintenance did not run: %v", result)

@@ -23,8 +23,7 @@ const (
 
 // repack copies the live contents out of the packs that are more than half garbage. A later run deletes those packs.
 func repack(ctx context.Context, w repo.DirectRepositoryWriter) error {
-	// With this record, Kopia delays the deletion until other clients have read the new index. If the record is missing
-	// or a failure, Kopia's next run records a rewrite of its own, and deletes no pack.
+	// With this record, Kopia's next run skips its own search for packs to rewrite.
 	return maintenance.ReportRun(ctx, w, maintenance.TaskRewriteContentsFull, nil, func() (maintenancestats.Kind, error) {
 		packs, err := findSparsePacks(ctx, w)
 		began := time.Now()

@@ -23,8 +23,17 @@ func init() {
 		if err != nil {
 			return nil, err
 		}
-		return trackUploads(ctx, newBufferedStorage(s)), nil
+		return wrapStorage(ctx, s)
 	})
+}
+
+// wrapStorage returns the storage through which one operation uses a repository.
+func wrapStorage(ctx context.Context, s blob.Storage) (blob.Storage, error) {
+	inventoried, err := newInventoriedStorage(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	return trackUploads(ctx, newBufferedStorage(inventoried)), nil
 }
 
 const (

@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -13,8 +14,11 @@ import (
 
 const discardTimeout = time.Minute
 
+// maintenanceRecords are the blobs that refer to no pack.
+var maintenanceRecords = []blob.ID{"kopia.maintenance", inventoryBlob, findingsBlob}
+
 // uploads is a storage that can take back the unindexed packs of a failed operation. The maintenance would keep them
-// for four days, so the retries of a backup would use up all the space that it frees in a full repository.
+// for five days, so the retries of a backup would use up all the space that it frees in a full repository.
 type uploads struct {
 	blob.Storage // nil until the repository is open
 
@@ -64,7 +68,7 @@ func (u *uploads) record(id blob.ID) error {
 		return errors.New("the operation has already failed")
 	case isPack(id) || isSessionMarker(id):
 		u.unindexed = append(u.unindexed, id)
-	case id != "kopia.maintenance": // an index, which can take effect even if its upload reports an error
+	case !slices.Contains(maintenanceRecords, id): // an index, which can take effect even if its upload reports an error
 		u.unindexed = nil
 	}
 	return nil

@@ -57,12 +57,11 @@ func dateOf(t time.Time) int { return int(t.Sub(dateZero) / day) }
 
 // cluster runs an app whose volume has daily backups.
 type cluster struct {
-	t       *testing.T
-	store   *store
-	nodes   []*lab.Host
-	client  *kubernetes.Clientset
-	release string
-	today   int
+	t      *testing.T
+	store  *store
+	nodes  []*lab.Host
+	client *kubernetes.Clientset
+	today  int
 	// dumpKiB is the size of a file that is replaced every day.
 	dumpKiB int
 	written map[int]contents // by the date of their backup
@@ -75,7 +74,7 @@ type contents struct {
 }
 
 func newCluster(t *testing.T, s *store, release string, nodes int) *cluster {
-	c := &cluster{t: t, store: s, release: release, dumpKiB: 256, written: map[int]contents{}}
+	c := &cluster{t: t, store: s, dumpKiB: 256, written: map[int]contents{}}
 	s.clock.SetOffset(offsetOf(0))
 	lab.Form(t, 1, nodes-1, func(i int) *lab.Host {
 		c.nodes = append(c.nodes, c.newHost(t, release))
@@ -124,7 +123,6 @@ func (c *cluster) eventually(what string, check func() error) {
 
 // use replaces the programs, which takes effect on the next day.
 func (c *cluster) use(release string) {
-	c.release = release
 	for _, h := range c.nodes {
 		programs := lab.ShiftablePrograms(c.t, release, deploy.Programs()...)
 		for _, name := range deploy.Programs() {
@@ -204,9 +202,6 @@ func (c *cluster) pass(days int) {
 func (c *cluster) expect(want maintenance.Result) {
 	c.t.Helper()
 	c.awaitBackups()
-	if c.release == previousRelease {
-		return
-	}
 	records := c.awaitMaintenance()
 	for _, path := range repositories {
 		if records[path].Result != want {

@@ -17,7 +17,15 @@ import (
 // shortKept is the number of backups that keepFew leaves.
 const shortKept = 3
 
-// keepFew makes backups expire early, so that the maintenance deletes data within a week.
+// runsToDelete is the number of daily runs after which the maintenance has deleted the data of an expired backup.
+const runsToDelete = 5
+
+// keepMany lets no backup expire.
+func (c *cluster) keepMany() {
+	c.troupe("annotate", "pvc", "data", "troupe.sh/backup-keep=30", "--overwrite")
+}
+
+// keepFew makes backups expire early, so that the maintenance deletes data within ten days.
 func (c *cluster) keepFew() {
 	c.troupe("annotate", "pvc", "data", "troupe.sh/backup-keep=1", "--overwrite")
 }
@@ -66,23 +74,25 @@ func (c *cluster) holdMaintenance(steps ...string) *trap {
 	return nil
 }
 
+// The previous release writes the backups, and they expire after the upgrade.
 func TestExistingRepositoryShrinks(t *testing.T) {
 	onEachStore(t, func(t *testing.T, s *store) {
 		c := newCluster(t, s, previousRelease, 1)
-		c.keepFew()
+		c.keepMany()
 		c.pass(4)
 		c.pin()
 		c.pass(12)
 		before, _ := s.usage(volumePath)
+		c.keepFew()
 		c.use(currentRelease)
-		c.pass(4)
-		// The static file and the logs, and a dump and a table for each backup that is kept or has expired within 3 days.
-		const limit = (1024 + 512 + (1+shortKept+3)*2*256 + 512) << 10 // the last term is for indexes and directories
+		c.pass(1 + runsToDelete) // the first run can precede the first backup
+		// The static file and the logs, and a dump and a table for each backup that is kept or has expired recently.
+		const limit = (1024 + 512 + (1+shortKept+runsToDelete)*2*256 + 512) << 10 // the last term is for indexes and directories
 		after, _ := s.usage(volumePath)
 		if t.Logf("the repository went from %d to %d bytes", before, after); after > limit {
 			t.Errorf("want at most %d", limit)
 		}
-		restoreAll(previousRelease, 1+shortKept, c)
+		restoreAll(currentRelease, 1+shortKept, c)
 	})
 }
 
@@ -90,7 +100,7 @@ func TestVolumeMovesBetweenNodes(t *testing.T) {
 	onEachStore(t, func(t *testing.T, s *store) {
 		c := newCluster(t, s, currentRelease, 2)
 		c.keepFew()
-		c.pass(6)
+		c.pass(shortKept + runsToDelete)
 		for range 2 {
 			to := c.nodes[0].Name
 			if c.volumeStatus().Node == to {
@@ -121,7 +131,7 @@ func TestTwoClustersShareARepository(t *testing.T) {
 			}
 		}
 		passTogether(2)
-		first.expectDeletions(func() { passTogether(7) })
+		first.expectDeletions(func() { passTogether(4 + runsToDelete) })
 
 		first.nodes[0].End()
 		wake(second.today+20, second)
@@ -139,7 +149,7 @@ func TestRestoreAndCrashDuringMaintenance(t *testing.T) {
 		c.keepFew()
 		c.pass(2)
 		c.pin()
-		c.pass(5)
+		c.pass(2 + runsToDelete)
 
 		// The restore reads the index before the maintenance changes anything, and the data after that has ended.
 		maintaining := c.holdMaintenance()
@@ -207,7 +217,7 @@ func TestClockJumpsByAYearAndBack(t *testing.T) {
 		c.pin()
 		step(realDate + 4)
 		c.pass(1)
-		c.expectDeletions(func() { c.pass(6) })
+		c.expectDeletions(func() { c.pass(3 + runsToDelete) })
 		restoreAll(currentRelease, 2+shortKept, c)
 	})
 }
@@ -217,9 +227,7 @@ func (c *cluster) passUntil(wantSuccess bool, limit int) {
 	c.t.Helper()
 	for passed := 1; passed <= limit; passed++ {
 		wake(c.today+1, c)
-		if c.release == currentRelease {
-			c.awaitMaintenance()
-		}
+		c.awaitMaintenance()
 		var succeeded bool
 		c.eventually("a backup is attempted", func() error {
 			succeeded = dateOf(c.volumeStatus().BackedUp) == c.today
@@ -250,18 +258,13 @@ func (c *cluster) lackedSpaceToday() bool {
 // Each backup takes several packs, so a failing one has already stored some.
 func TestFullRepositoryRecovers(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, newDirectoryOfSize(t, "600M"), previousRelease, 1)
+	c := newCluster(t, newDirectoryOfSize(t, "700M"), currentRelease, 1)
 	c.dumpKiB = 45 << 10
+	c.keepMany()
+	c.passUntil(false, 18)
 	c.keepFew()
-	c.passUntil(false, 15) // expired backups fill it
-	c.use(currentRelease)
-	c.passUntil(true, 5)
-	c.pass(5)
-
-	c.troupe("annotate", "pvc", "data", "troupe.sh/backup-keep=30", "--overwrite")
-	c.passUntil(false, 15) // kept backups fill it
-	c.keepFew()
-	c.passUntil(true, 6)
+	c.passUntil(true, 3+runsToDelete)
+	c.pass(runsToDelete)
 	restoreAll(currentRelease, shortKept, c)
 }
 
@@ -288,6 +291,6 @@ func TestBucketForbidsDeletion(t *testing.T) {
 	restoreAll(currentRelease, shortKept, c)
 
 	s.forbidsDeletion.Store(false)
-	c.expectDeletions(func() { c.pass(4) })
+	c.expectDeletions(func() { c.pass(1 + runsToDelete) })
 	expectProblem(false)
 }

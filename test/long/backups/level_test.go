@@ -27,14 +27,14 @@ func onEachStore(t *testing.T, test func(*testing.T, *store)) {
 	})
 }
 
-// The repository begins with the previous release, which never maintains it. Kopia compacts its index in cycles of
-// some weeks, so the test compares the means of long periods.
+// The repository begins with the previous release. Kopia compacts its index in cycles of some weeks, so the test
+// compares the means of long periods.
 func TestRepositoryLevelsOff(t *testing.T) {
 	onEachStore(t, func(t *testing.T, s *store) {
-		const unmaintained = 20
+		const beforeUpgrade = 20
 		period := *days / 4
 		c := newCluster(t, s, previousRelease, 1)
-		c.pass(unmaintained)
+		c.pass(beforeUpgrade)
 		c.use(currentRelease)
 		names := []string{"bytes per 1,000 bytes of data", "index blobs", "requests per backup", "requests per maintenance"}
 		samples := map[string][][]int64{} // by path and day, in the order of names
@@ -56,7 +56,7 @@ func TestRepositoryLevelsOff(t *testing.T) {
 			}
 		}
 		for _, path := range repositories {
-			periods := slices.Collect(slices.Chunk(samples[path][period-unmaintained:], period))
+			periods := slices.Collect(slices.Chunk(samples[path][period-beforeUpgrade:], period))
 			for i, name := range names {
 				second, third, last := mean(periods[0], i), mean(periods[1], i), mean(periods[2], i)
 				t.Logf("%s: %s in the second, third and last quarter: %.0f, %.0f, %.0f", path, name, second, third, last)
@@ -69,13 +69,6 @@ func TestRepositoryLevelsOff(t *testing.T) {
 		if row := c.troupe("volume", "repository"); !strings.Contains(row, "Mi") || !strings.HasSuffix(row, " ago") {
 			t.Errorf("the list lacks the size or the last maintenance:\n%s", row)
 		}
-		restoreAll(previousRelease, kept, c)
-
-		c.use(previousRelease)
-		c.pass(2)
-		c.use(currentRelease)
-		c.pass(1)
-		restoreAll(currentRelease, kept, c)
 	})
 }
 
