@@ -138,7 +138,9 @@ func Control(d ControlDeps, features ...supervise.Node) supervise.Node {
 				return reconcile.New(shell, persistentvolumes.NewClaim(hub, key, d.Disks))
 			}),
 			d.Family(api.Volumes, "expands, copies, backs up, moves and deletes a local volume", []string{api.Claims, "nodes", "pods", api.Secrets}, persistentvolumes.Route(hub), func(key api.Key) actor.Producer {
-				return reconcile.New(shell, persistentvolumes.NewWithImages(hub, key, d.Disks, d.Patience.Filled().Silence, d.FetchImages))
+				return reconcile.New(shell, persistentvolumes.New(hub, key, persistentvolumes.Config{
+					Disks: d.Disks, FetchImages: d.FetchImages, Detection: d.Patience.Filled().Silence, StateBackups: d.StateBackups,
+				}))
 			}))
 	}
 	if d.StateBackups.Interval > 0 {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -17,7 +18,8 @@ import (
 
 // BackupOptions are the options of [Client.BackUpVolume].
 type BackupOptions struct {
-	// Repository defaults to the PVC's own repository, or else to the one named "default".
+	// Repository defaults to the PVC's own repository, or else to the cluster's default: the one named
+	// "default", or else the oldest writable one that is not reserved for snapshots.
 	Repository string
 	// Keep is the number of the PVC's backups to keep in the repository. Zero keeps all.
 	Keep int32
@@ -72,21 +74,53 @@ type BackupList struct {
 }
 
 // VolumeBackups lists the backups of an existing or deleted PersistentVolumeClaim. An empty
-// repository has the same default as in [BackupOptions]. The user must be a cluster administrator.
+// repository has the same default as in [BackupOptions]. If the PVC names no repository and has no backups in the
+// default one, they are listed from another repository that has some. The user must be a cluster administrator.
 func (c *Client) VolumeBackups(ctx context.Context, namespace, claim, repository string) (BackupList, error) {
 	if err := checkName("PVC", namespace, claim); err != nil {
 		return BackupList{}, err
 	}
+	path := namespace + "/" + claim
 	if repository == "" {
 		volume, err := c.volumeOf(ctx, namespace, claim)
 		noVolume := errors.Is(err, ErrNotFound) || errors.Is(err, ErrVolumeNotManaged)
 		if err != nil && !noVolume {
 			return BackupList{}, err
 		}
-		repository = volume.status.Repository() // without a volume, the default repository
+		if repository = volume.status.NamedRepository(); repository == "" {
+			return c.findBackups(ctx, volume.status.Repository(), path)
+		}
 	}
-	items, err := c.backupsAt(ctx, repository, namespace+"/"+claim)
+	items, err := c.backupsAt(ctx, repository, path)
 	return BackupList{Repository: repository, Items: items}, err
+}
+
+// findBackups lists the backups at path in the preferred repository. If that is missing or has none, it selects the
+// repository with the newest backup, because the default repository may have changed since.
+func (c *Client) findBackups(ctx context.Context, preferred, path string) (BackupList, error) {
+	items, preferredErr := c.backupsAt(ctx, preferred, path)
+	found := BackupList{Repository: preferred, Items: items}
+	if len(items) > 0 || preferredErr != nil && !errors.Is(preferredErr, ErrNotFound) {
+		return found, preferredErr
+	}
+	var newest time.Time
+	for secret, err := range For[*corev1.Secret](c).Namespace(metav1.NamespaceSystem).All(ctx, metav1.ListOptions{}) {
+		if err != nil { // the user may be allowed to read only the preferred repository
+			break
+		}
+		name, isRepository := strings.CutPrefix(secret.Name, persistent.RepositoryPrefix)
+		if !isRepository || name == preferred {
+			continue
+		}
+		items, err := c.backupsAt(ctx, name, path)
+		if preferredErr != nil { // report on a repository that exists
+			found.Repository, preferredErr = name, err
+		}
+		if n := len(items); n > 0 && items[n-1].Moment.AsTime().After(newest) {
+			found, newest = BackupList{Repository: name, Items: items}, items[n-1].Moment.AsTime()
+		}
+	}
+	return found, preferredErr
 }
 
 // StateBackups lists the backups of the cluster state in a repository, oldest first.
@@ -124,7 +158,7 @@ type RestoreOptions struct {
 	Backup string
 	// Of restores a backup of another PVC, given as NAME or NAMESPACE/NAME.
 	Of string
-	// Repository has the same default as in [BackupOptions]. If Of has a namespace, it defaults to "default".
+	// Repository has the same default as in [Client.VolumeBackups]. If Of has a namespace, "default" is tried first.
 	Repository string
 	// Node receives the data. The default is the volume's node, or else the connected server.
 	Node string
@@ -139,13 +173,20 @@ type RestoreOptions struct {
 // The error is [ErrNotFound] if no backup matches. The user must be a cluster administrator.
 func (c *Client) RestoreVolume(ctx context.Context, namespace, claim string, o RestoreOptions) (*VolumeResult, error) {
 	sourceNamespace, sourceName, qualified := strings.Cut(o.Of, "/")
-	if qualified {
-		o.Repository = cmp.Or(o.Repository, persistent.DefaultRepository)
-	} else {
+	if !qualified {
 		sourceNamespace, sourceName = namespace, cmp.Or(o.Of, claim)
 	}
 	source := sourceNamespace + "/" + sourceName
-	backups, err := c.VolumeBackups(ctx, sourceNamespace, sourceName, o.Repository)
+	if err := checkName("PVC", sourceNamespace, sourceName); err != nil {
+		return nil, err
+	}
+	var backups BackupList
+	var err error
+	if qualified && o.Repository == "" {
+		backups, err = c.findBackups(ctx, persistent.DefaultRepository, source)
+	} else {
+		backups, err = c.VolumeBackups(ctx, sourceNamespace, sourceName, o.Repository)
+	}
 	if err != nil {
 		return nil, err
 	}

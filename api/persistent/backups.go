@@ -23,9 +23,24 @@ func (b BackupRecord) Node() string { return NodeOf(b.Location) }
 // Repositories returns the Secret of a repository, or nil.
 type Repositories func(name string) *corev1.Secret
 
+// RepositoriesIn returns the [Repositories] that a list of Secrets defines.
+func RepositoriesIn(all []*corev1.Secret) Repositories {
+	return func(name string) *corev1.Secret {
+		if i := slices.IndexFunc(all, func(s *corev1.Secret) bool { return RepositoryName(s) == name }); i >= 0 {
+			return all[i]
+		}
+		return nil
+	}
+}
+
+// NamedRepository returns the repository that the volume's PVC or StorageClass names, or "".
+func (s Status) NamedRepository() string {
+	return strings.TrimSpace(cmp.Or(s.Annotations[BackupToAnnotation], s.Parameters[BackupToParameter]))
+}
+
 // Repository returns the name of the volume's own backup repository.
 func (s Status) Repository() string {
-	return strings.TrimSpace(cmp.Or(s.Annotations[BackupToAnnotation], s.Parameters[BackupToParameter], DefaultRepository))
+	return cmp.Or(s.NamedRepository(), s.DefaultRepository, DefaultRepository)
 }
 
 // LastBackups returns the last backup in each repository, newest first. Earlier releases recorded
@@ -40,6 +55,25 @@ func (s Status) LastBackups(repositories Repositories) []BackupRecord {
 	return nil
 }
 
+// IsCurrent reports whether b's repository still exists, and at the location that b was written to.
+func (b BackupRecord) IsCurrent(repositories Repositories) bool {
+	secret := repositories(b.Repository)
+	return secret != nil && LocationOf(secret) == b.Location
+}
+
+func (s Status) currentBackups(repositories Repositories) []BackupRecord {
+	return slices.DeleteFunc(slices.Clone(s.LastBackups(repositories)), func(b BackupRecord) bool { return !b.IsCurrent(repositories) })
+}
+
+// LastBackupTime returns the time of the newest backup that [BackupRecord.IsCurrent], or zero. Show it to users instead
+// of BackedUp.
+func (s Status) LastBackupTime(repositories Repositories) time.Time {
+	if all := s.currentBackups(repositories); len(all) > 0 {
+		return all[0].Time
+	}
+	return time.Time{}
+}
+
 // RecordBackup notes a successful backup.
 func (s *Status) RecordBackup(b BackupRecord, repositories Repositories) {
 	others := slices.DeleteFunc(slices.Clone(s.LastBackups(repositories)), func(old BackupRecord) bool { return old.Repository == b.Repository })
@@ -49,7 +83,7 @@ func (s *Status) RecordBackup(b BackupRecord, repositories Repositories) {
 
 // BackupWarning is not empty if the volume has backups and all are on the node that has its data.
 func (s Status) BackupWarning(repositories Repositories) string {
-	all := s.LastBackups(repositories)
+	all := s.currentBackups(repositories)
 	if len(all) == 0 || slices.ContainsFunc(all, func(b BackupRecord) bool { return b.Node() != s.Node }) {
 		return ""
 	}

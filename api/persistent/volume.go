@@ -70,6 +70,9 @@ type Status struct {
 	Fenced      bool          `json:"fenced,omitempty"`     // the PVC requests automatic failover, and only at-most-once pods still use it
 
 	Backups []BackupRecord `json:"backups,omitempty"` // read it by [Status.LastBackups]
+	// DefaultRepository is the repository that the leader has chosen for volumes that name none. It is empty while the
+	// cluster has no such repository.
+	DefaultRepository string `json:"defaultRepository,omitempty"`
 	// BackupError is the error of the last backup to the repository of the schedule.
 	BackupError string `json:"backupError,omitempty"`
 	// Rescheduled is when the backup schedule or its repository last changed. No backup was due earlier.

@@ -28,14 +28,20 @@ type Options struct {
 	MaxCopyAge     time.Duration // for automatic failover; 0: derived from CopySchedule
 	CopySchedule   cron.Schedule // nil: no standby copy
 	CopyTo         string        // a node; empty: any
-	BackupSchedule cron.Schedule // nil: only on request
-	BackupTo       string        // a repository
+	BackupSchedule cron.Schedule // the user's; see [Options.Backups]
+	BackupTo       string        // a repository; empty: the default one
 	BackupKeep     int32         // the number of backups to retain
 	LongestPause   time.Duration // how long a backup or a copy may pause the pod
+
+	backupScheduleText string
+	pauseIsSet         bool
 }
 
 // KeepDeleted is the parameter for [Options.KeepDeleted].
 const KeepDeleted = "keepDeleted"
+
+// Never is the schedule that turns backups or standby copies off.
+const Never = "never"
 
 // option is a StorageClass parameter, a PVC annotation, or both. The annotation takes precedence.
 type option struct {
@@ -63,7 +69,10 @@ var options = []option{
 	}},
 	{"copySchedule", "troupe.sh/copy-schedule", func(o *Options, text string) error { return parseSchedule(&o.CopySchedule, text) }},
 	{"copyTo", "troupe.sh/copy-to", func(o *Options, text string) error { return parseName(&o.CopyTo, text, "a node") }},
-	{"backupSchedule", "troupe.sh/backup-schedule", func(o *Options, text string) error { return parseSchedule(&o.BackupSchedule, text) }},
+	{"backupSchedule", "troupe.sh/backup-schedule", func(o *Options, text string) error {
+		o.backupScheduleText = text
+		return parseSchedule(&o.BackupSchedule, text)
+	}},
 	{persistent.BackupToParameter, persistent.BackupToAnnotation, func(o *Options, text string) error {
 		return parseName(&o.BackupTo, text, `a repository: "troupe volume repository" lists and creates them`)
 	}},
@@ -75,7 +84,10 @@ var options = []option{
 		o.BackupKeep = int32(n)
 		return nil
 	}},
-	{"longestPause", "troupe.sh/longest-pause", func(o *Options, text string) error { return parseDuration(&o.LongestPause, text) }},
+	{"longestPause", "troupe.sh/longest-pause", func(o *Options, text string) error {
+		o.pauseIsSet = true
+		return parseDuration(&o.LongestPause, text)
+	}},
 }
 
 // OptionsOf parses a StorageClass's parameters and a PVC's annotations.
@@ -85,7 +97,7 @@ func OptionsOf(parameters, annotations map[string]string) (Options, error) {
 }
 
 func readOptions(parameters, annotations map[string]string) (o Options, errs field.ErrorList) {
-	o = Options{KeepDeleted: 7 * 24 * time.Hour, BackupTo: persistent.DefaultRepository, BackupKeep: 7, LongestPause: 20 * time.Second}
+	o = Options{KeepDeleted: 7 * 24 * time.Hour, BackupKeep: 7, LongestPause: 20 * time.Second}
 	var supported []string
 	for _, opt := range options {
 		if opt.parameter != "" {
@@ -137,7 +149,7 @@ func parseDuration(to *time.Duration, text string) error {
 }
 
 func parseSchedule(to *cron.Schedule, text string) error {
-	if text == "never" {
+	if text == Never {
 		return nil
 	}
 	s, err := parsers.ParseCronScheduleWithPanicRecovery(text)

@@ -74,7 +74,7 @@ func (p *Page) appTable(ctx context.Context, params url.Values) (table, pages) {
 			{Items: p.urlsOf(a.services)},
 			{Items: limitedCells(a.workloads, workloadItem)},
 			lastChange(a.workloads),
-			volumes.oldestBackup(a.claims),
+			withHostPaths(volumes.oldestBackup(a.claims), a.workloads),
 			{Text: "Map", Link: appLink(decisive)},
 		})
 	}
@@ -215,5 +215,5 @@ func (d claimDetails) oldestBackup(claims []*corev1.PersistentVolumeClaim) cell 
 		return cell{}
 	}
 	oldest := slices.MinFunc(claims, compareBy(func(c *corev1.PersistentVolumeClaim) int64 { return d.volume(c).GetBackedUp().GetSeconds() }))
-	return cell{Text: cmp.Or(lastBackup(d.volume(oldest)).Text, "unknown"), Link: linkTo(api.KeyOf(oldest))}
+	return cell{Text: d.lastBackup(oldest).Text, Link: linkTo(api.KeyOf(oldest))}
 }

@@ -48,10 +48,10 @@ func TestAnAppHasTheWorstStateTheLatestChangeAndTheOldestBackupOfItsWorkloads(t 
 	}
 	w.put(front, db, &corev1.PersistentVolumeClaim{ObjectMeta: named("default", "rows")})
 	w.why["deployments.apps/default/db"] = why.Stuck("Test", "has no pods")
-	shows(t, text(w.get("").Body.String()), "blog default Stuck db 0 of 1 front 1 of 1 15", "m ago unknown Map")
+	shows(t, text(w.get("").Body.String()), "blog default Stuck db 0 of 1 front 1 of 1 15", "m ago not backed up Map")
 	db.Status.Conditions = []appsv1.DeploymentCondition{{Type: appsv1.DeploymentProgressing, Status: corev1.ConditionTrue, LastUpdateTime: w.ago(40 * time.Minute)}}
 	w.put(db)
-	shows(t, text(w.get("").Body.String()), "front 1 of 1 4", "m ago unknown Map")
+	shows(t, text(w.get("").Body.String()), "front 1 of 1 4", "m ago not backed up Map")
 }
 
 func TestASharedRouteFailsOnlyTheAppsThatItsProblemConcerns(t *testing.T) {

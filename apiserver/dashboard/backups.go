@@ -13,6 +13,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cluster/journal"
+	"github.com/troupe-sh/troupe/messages"
 )
 
 // listBackups is the page of the last backups of PVCs and of the cluster state. It opens no
@@ -26,38 +27,38 @@ func (p *Page) listBackups(r *http.Request) view {
 		cells: func(ctx context.Context, shown []*corev1.PersistentVolumeClaim) (rows [][]cell) {
 			d := p.claimDetails(ctx, shown)
 			for _, c := range shown {
-				row := make([]cell, 4) // empty for a volume that Troupe does not manage
-				if v := d.volume(c); v != nil {
-					row = []cell{lastBackup(v), {Text: p.volumeOption(c, "troupe.sh/backup-schedule", "backupSchedule", "never")}, {Text: p.backupRepository(c)}, standbyCopy(v)}
-				}
-				rows = append(rows, row)
+				v := d.volume(c)
+				rows = append(rows, []cell{d.lastBackup(c), backupSchedule(v), {Text: v.GetBackupRepository()}, standbyCopy(v)})
 			}
 			return rows
 		},
 	}
 	l := claims.page(p, r, p.Hub.KindFor(api.Claims)).Body.(list)
 	l.Table.Caption = "Backups"
+	if paths := p.hostPathBackups(); len(paths.Rows) > 0 {
+		l.Below = append(l.Below, paths)
+	}
 	if p.Hub.viewer.CanList(api.Secrets, metav1.NamespaceSystem) {
-		l.Below = []table{p.repositories()}
+		l.Below = append(l.Below, p.repositories())
 	}
 	return view{"list", l.Table.Caption, l}
 }
 
-func (p *Page) backupRepository(c *corev1.PersistentVolumeClaim) string {
-	return p.volumeOption(c, "troupe.sh/backup-to", "backupTo", persistent.DefaultRepository)
+func backupSchedule(v *messages.VolumeSummary) cell {
+	if v.GetBackupExemption() != "" {
+		return cell{Text: "none", More: v.BackupExemption}
+	}
+	return cell{Text: abbreviate(v.GetBackupSchedule(), 100)}
 }
 
-// volumeOption returns a PVC's annotation, or else the StorageClass parameter that its volume records.
-func (p *Page) volumeOption(c *corev1.PersistentVolumeClaim, annotation, parameter, fallback string) string {
-	if text := c.Annotations[annotation]; text != "" {
-		return abbreviate(text, 100)
-	}
+// backupRepository returns a PVC's repository, as far as the user can read it without a query.
+func (p *Page) backupRepository(c *corev1.PersistentVolumeClaim) string {
 	volume := journal.GetOrSkip[*corev1.PersistentVolume](p.Hub, "", c.Spec.VolumeName)
-	if volume == nil {
-		return "not set on the PVC"
+	if volume == nil || !persistent.Ours(volume) {
+		return c.Annotations[persistent.BackupToAnnotation]
 	}
-	status, _ := persistent.StatusOf(volume) // another provisioner's volume has no parameters
-	return cmp.Or(status.Parameters[parameter], fallback)
+	status, _ := persistent.StatusOf(volume) // the volume's actor reports the error
+	return status.Repository()
 }
 
 // repositories returns the table of backup repositories. It omits their locations, which are values of Secrets.

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api"
@@ -21,10 +22,11 @@ import (
 type claimDetails struct {
 	volumes map[string]*messages.VolumeSummary // by name; only those that Troupe manages
 	pods    map[api.Key][]api.Key              // by PVC
+	listed  map[string]bool                    // the namespaces for which volumes is complete
 }
 
 func (p *Page) claimDetails(ctx context.Context, claims []*corev1.PersistentVolumeClaim) claimDetails {
-	d := claimDetails{volumes: map[string]*messages.VolumeSummary{}, pods: map[api.Key][]api.Key{}}
+	d := claimDetails{volumes: map[string]*messages.VolumeSummary{}, pods: map[api.Key][]api.Key{}, listed: map[string]bool{}}
 	namespaces := map[string]bool{}
 	for _, c := range claims {
 		namespaces[c.Namespace] = true
@@ -42,7 +44,8 @@ func (p *Page) claimDetails(ctx context.Context, claims []*corev1.PersistentVolu
 	defer cancel()
 	for _, namespace := range scopes {
 		// After an error the PVCs are listed without their usage and backups.
-		list, _ := messages.NewInspectionClient(p.Calls).ListVolumes(ctx, &messages.ListVolumes{Namespace: namespace})
+		list, err := messages.NewInspectionClient(p.Calls).ListVolumes(ctx, &messages.ListVolumes{Namespace: namespace})
+		d.listed[namespace] = err == nil
 		for _, v := range list.GetVolumes() {
 			d.volumes[v.Name] = v
 		}
@@ -69,10 +72,15 @@ func volumeUsage(c *corev1.PersistentVolumeClaim, v *messages.VolumeSummary) cel
 	return cell{Bar: usageBar(*v.Used, persistent.UsableSize(capacity, *v.Used, v.Available), formatBytes(*v.Used)+" of "+formatBytes(capacity))}
 }
 
-func lastBackup(v *messages.VolumeSummary) cell {
+func (d claimDetails) lastBackup(c *corev1.PersistentVolumeClaim) cell {
+	v := d.volume(c)
 	switch {
+	case v == nil && !d.listed[c.Namespace] && !d.listed[metav1.NamespaceAll]:
+		return cell{Text: "unknown"}
+	case v == nil && c.Spec.VolumeName == "":
+		return cell{Text: notBackedUp, More: "it has no volume"}
 	case v == nil:
-		return cell{}
+		return cell{Text: notBackedUp, More: "Troupe does not manage its volume"}
 	case v.BackedUp == nil:
 		return cell{Text: "never"}
 	}
@@ -100,7 +108,7 @@ func (p *Page) claims() listing[*corev1.PersistentVolumeClaim] {
 			d := p.claimDetails(ctx, shown)
 			for _, c := range shown {
 				v := d.volume(c)
-				rows = append(rows, []cell{volumeUsage(c, v), lastBackup(v), standbyCopy(v), p.nodeCell(v.GetNode()), {Items: p.references(d.pods[api.KeyOf(c)])}})
+				rows = append(rows, []cell{volumeUsage(c, v), d.lastBackup(c), standbyCopy(v), p.nodeCell(v.GetNode()), {Items: p.references(d.pods[api.KeyOf(c)])}})
 			}
 			return rows
 		},
@@ -112,7 +120,8 @@ func (p *Page) describeClaim(ctx context.Context, v *object, c *corev1.Persisten
 	d := p.claimDetails(ctx, []*corev1.PersistentVolumeClaim{c})
 	volume := d.volume(c)
 	v.Facts.add("Usage", volumeUsage(c, volume))
-	v.Facts.add("Last backup", lastBackup(volume))
+	v.Facts.add("Last backup", d.lastBackup(c))
+	v.Facts.add("Backup schedule", backupSchedule(volume))
 	v.Facts.add("Standby copy", standbyCopy(volume))
 	v.Facts.add("In progress", cell{Text: volume.GetJob()})
 	v.Facts.add("Node", p.nodeCell(volume.GetNode()))

@@ -57,8 +57,7 @@ func TestImages(t *testing.T) {
 func TestBackups(t *testing.T) {
 	w := busyWorld(t)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: named("shop", "orders"), Spec: corev1.PersistentVolumeClaimSpec{VolumeName: "pv-2"}}
-	claim.Annotations = map[string]string{"troupe.sh/backup-schedule": "@daily", "troupe.sh/backup-to": "offsite"}
-	w.volumes = append(w.volumes, &messages.VolumeSummary{Name: "pv-2", Claim: "shop/orders"})
+	w.volumes = append(w.volumes, &messages.VolumeSummary{Name: "pv-2", Claim: "shop/orders", BackupSchedule: "@daily", BackupRepository: "offsite"})
 	repository := &corev1.Secret{ObjectMeta: named("kube-system", persistent.RepositoryPrefix+"offsite"), Type: persistent.RepositoryType}
 	persistent.SetRepositoryStatus(repository, persistent.RepositoryStatus{StateBackedUp: w.ago(9 * time.Hour).Time, StateError: "access denied"})
 	w.put(claim, repository)

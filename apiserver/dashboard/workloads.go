@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -167,6 +169,7 @@ func (p *Page) describeWorkload(ctx context.Context, v *object, o api.Object) {
 	v.Facts.add("Routes", p.references(p.routesTo(services))...)
 	v.Facts.add("Services", p.references(services)...)
 	v.Facts.add("PVCs", p.references(p.claimsOf(o))...)
+	v.Facts.add("Host paths", hostPathItems(o)...)
 }
 
 // routesTo returns the Ingresses and routes that send requests to any of services, which must exist.
@@ -177,11 +180,27 @@ func (p *Page) routesTo(services []api.Key) (routes []api.Key) {
 	return distinctKeys(routes)
 }
 
-// claimsOf returns the PVCs of a workload's template and of its pods.
+// claimsOf returns the PVCs of a workload's template and of its pods, and those that a StatefulSet has retained.
 func (p *Page) claimsOf(o api.Object) []api.Key {
 	claims := graph.Targets(p.Hub.view, o, graph.Mounts)
 	for _, pod := range graph.Pods(p.Hub.view, o) {
 		claims = append(claims, api.ClaimsOf(pod)...)
 	}
+	if set, ok := o.(*appsv1.StatefulSet); ok && len(set.Spec.VolumeClaimTemplates) > 0 {
+		for _, r := range p.Hub.List(api.Claims, set.Namespace) {
+			if isGeneratedClaim(r.Key.Name, set) {
+				claims = append(claims, r.Key)
+			}
+		}
+	}
 	return distinctKeys(claims)
+}
+
+// isGeneratedClaim reports whether a PVC's name has the form TEMPLATE-STATEFULSET-ORDINAL.
+func isGeneratedClaim(name string, set *appsv1.StatefulSet) bool {
+	return slices.ContainsFunc(set.Spec.VolumeClaimTemplates, func(template corev1.PersistentVolumeClaim) bool {
+		ordinal, hasPrefix := strings.CutPrefix(name, template.Name+"-"+set.Name+"-")
+		_, err := strconv.ParseUint(ordinal, 10, 32)
+		return hasPrefix && err == nil
+	})
 }

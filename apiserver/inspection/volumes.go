@@ -51,8 +51,9 @@ func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*mes
 		summary := &messages.VolumeSummary{
 			Name: pv.Name, Claim: persistent.ClaimOf(pv), Phase: string(pv.Status.Phase), Trouble: status.Trouble,
 			Node: status.Node, Size: pv.Spec.Capacity.Storage().Value(), Warning: status.BackupWarning(s.repository),
-			BackedUp: why.Time(status.BackedUp), CopyNode: status.Copy.Node, Copied: why.Time(status.Copied), KeptUntil: why.Time(volumepolicy.KeptUntil(pv, status)),
+			BackedUp: why.Time(status.LastBackupTime(s.repository)), CopyNode: status.Copy.Node, Copied: why.Time(status.Copied), KeptUntil: why.Time(volumepolicy.KeptUntil(pv, status)),
 		}
+		s.describeBackups(summary, pv, status)
 		if status.Job != nil {
 			summary.Job = string(status.Job.Verb)
 		} else if pv.Status.Phase == corev1.VolumeReleased {
@@ -82,6 +83,20 @@ func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*mes
 	}
 	list.Volumes = slices.DeleteFunc(list.Volumes, func(v *messages.VolumeSummary) bool { return volumepolicy.IsLost(kept[v], disksByNode) })
 	return list, nil
+}
+
+// describeBackups adds the backup policy of a bound volume to its summary.
+func (s *Server) describeBackups(summary *messages.VolumeSummary, pv *corev1.PersistentVolume, status persistent.Status) {
+	ref := pv.Spec.ClaimRef
+	claim := journal.MustGet[*corev1.PersistentVolumeClaim](s.config.Hub, ref.Namespace, ref.Name)
+	if claim == nil || claim.UID != ref.UID {
+		return
+	}
+	policy := volumepolicy.BackupsOf(claim, status, s.repository)
+	summary.BackupSchedule, summary.BackupExemption = policy.ScheduleText, policy.Exemption()
+	if policy.Schedule != nil {
+		summary.BackupRepository = policy.Repository
+	}
 }
 
 // repository returns the Secret that configures a backup repository, or nil.

@@ -102,6 +102,7 @@ type disk struct {
 
 	mu      sync.Mutex       // held for every change, and while the disk's pods are paused
 	job     *job             // nil if none is running
+	backup  *job             // the job with the access BackUp, or nil
 	readers map[*reader]bool // see Store.View
 	removed bool
 

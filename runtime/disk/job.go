@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,21 +22,45 @@ const (
 	Read     Access = iota // read while pods may write
 	ReadIdle               // read while no pod uses the disk
 	Fill                   // write to a disk that no pod has ever used
+	BackUp                 // like Read, but concurrently with a job that has the access Read
 )
 
 // ErrInterrupted means that another job or a pod interrupted a job.
 var ErrInterrupted = errors.New("interrupted by another operation or by a pod")
 
 // job is a running call of [Store.Work], such as a backup, a restore or a copy between nodes. A disk has at most
-// one, and a new job cancels the running one.
+// one backup and one other job. A new job cancels those that it conflicts with.
 type job struct {
+	access Access
 	cancel context.CancelCauseFunc
 	done   chan struct{}
 }
 
 // interrupt cancels jobs until the disk has none. It requires d.mu, and releases it while waiting.
-func (d *disk) interrupt() {
-	for j := d.job; j != nil; j = d.job {
+func (d *disk) interrupt() { d.interruptFor(Fill) }
+
+// conflictWith returns a running job that excludes the access, or nil.
+func (d *disk) conflictWith(a Access) *job {
+	switch {
+	case a == Read:
+		return d.job
+	case a == BackUp && (d.job == nil || d.job.access == Read):
+		return d.backup
+	}
+	return cmp.Or(d.job, d.backup)
+}
+
+// slotFor returns the field of d that holds a job with the access.
+func (d *disk) slotFor(a Access) **job {
+	if a == BackUp {
+		return &d.backup
+	}
+	return &d.job
+}
+
+// interruptFor is like interrupt, but spares a job that does not conflict with the access.
+func (d *disk) interruptFor(a Access) {
+	for j := d.conflictWith(a); j != nil; j = d.conflictWith(a) {
 		j.cancel(ErrInterrupted)
 		d.mu.Unlock()
 		<-j.done
@@ -58,7 +83,7 @@ type Work struct {
 	disk  *disk
 }
 
-// Work mounts a disk and runs f as its job, interrupting any running job.
+// Work mounts a disk and runs f as its job, interrupting the running jobs that conflict with it.
 func (s *Store) Work(ctx context.Context, id string, a Access, f func(context.Context, *Work) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -69,7 +94,7 @@ func (s *Store) Work(ctx context.Context, id string, a Access, f func(context.Co
 	}); err != nil {
 		return err
 	}
-	defer s.endJob(d)
+	defer s.endJob(d, a)
 	_, spare, err := s.freeSpace()
 	if err != nil {
 		return err
@@ -96,7 +121,7 @@ func (s *Store) Work(ctx context.Context, id string, a Access, f func(context.Co
 // beginJob checks that d allows the access, mounts d and registers the job. The caller holds d.mu.
 func (s *Store) beginJob(d *disk, a Access, cancel context.CancelCauseFunc) error {
 	if a != Fill || !d.record.Load().Live { // a Fill that is rejected below must not cancel the running job
-		d.interrupt()
+		d.interruptFor(a)
 	}
 	switch {
 	case d.removed:
@@ -113,15 +138,16 @@ func (s *Store) beginJob(d *disk, a Access, cancel context.CancelCauseFunc) erro
 	if err != nil {
 		return errors.Join(err, s.unmountIfIdle(d))
 	}
-	d.job = &job{cancel, make(chan struct{})}
+	*d.slotFor(a) = &job{a, cancel, make(chan struct{})}
 	return nil
 }
 
-func (s *Store) endJob(d *disk) {
+func (s *Store) endJob(d *disk, a Access) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	close(d.job.done)
-	d.job = nil
+	slot := d.slotFor(a)
+	close((*slot).done)
+	*slot = nil
 	if err := s.unmountIfIdle(d); err != nil {
 		s.log.Warn("cannot unmount a volume", "error", err)
 	}

@@ -140,7 +140,7 @@ func (s *Store) Release(pod types.UID) error {
 
 // unmountIfIdle unmounts a disk that no job, reader or pod uses.
 func (s *Store) unmountIfIdle(d *disk) error {
-	inUse := d.job != nil || len(d.readers) > 0 || len(s.podsOf(d)) > 0
+	inUse := d.job != nil || d.backup != nil || len(d.readers) > 0 || len(s.podsOf(d)) > 0
 	if inUse || d.removed {
 		return nil
 	}

@@ -36,6 +36,8 @@ type diskNodes struct {
 	live   string           // NODE/ID of a disk that a pod has used
 	listed []*messages.Backup
 
+	requests []*messages.BackUpDisk // of all attempts
+
 	backupError error // of each backup
 	hung        bool  // backups never finish
 
@@ -139,6 +141,7 @@ func (m diskNode) backupOutcome(ctx context.Context) error {
 }
 
 func (m diskNode) BackUpDisk(ctx context.Context, b *messages.BackUpDisk, _ ...grpc.CallOption) (*messages.Transfer, error) {
+	m.requests = append(m.requests, b)
 	if err := m.backupOutcome(ctx); err != nil {
 		return nil, err
 	}

@@ -45,10 +45,10 @@ func HealthOfClaims(hub *journal.Hub, now time.Time) (all []ClaimHealth) {
 		}
 		status := v.status
 		h := ClaimHealth{Claim: api.KeyOf(v.claim)}
-		if v.options.BackupSchedule != nil {
-			h.Backup = &Health{LastSuccess: status.BackedUp, Failing: v.backupError() != "", Overdue: !now.Before(v.backupDeadline())}
+		if v.backups.Schedule != nil {
+			h.Backup = &Health{LastSuccess: v.lastBackupTime(), Failing: v.backupError() != "", Overdue: !now.Before(v.backupDeadline())}
 		} else if !status.BackedUp.IsZero() {
-			h.Backup = &Health{LastSuccess: status.BackedUp}
+			h.Backup = &Health{LastSuccess: v.lastBackupTime()}
 		}
 		if v.options.CopySchedule != nil {
 			// Trouble is the Event reason of a persistent failure. CopyNewer means that the volume's disk was
@@ -71,10 +71,10 @@ func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Ti
 
 // backupDeadline returns when the next backup becomes overdue. The volume must have a backup schedule.
 func (v *volume) backupDeadline() time.Time {
-	status, schedule := v.status, v.options.BackupSchedule
+	status, schedule := v.status, v.backups.Schedule
 	// BackedUp is when the last backup began, Scheduled when the last scheduled one finished, and Rescheduled when
 	// the schedule or its repository last changed.
-	due := schedule.Next(latest(v.pv.CreationTimestamp.Time, status.Rescheduled, status.Scheduled, status.BackedUp).UTC())
+	due := v.nextBackupAfter(latest(v.pv.CreationTimestamp.Time, status.Rescheduled, status.Scheduled, status.BackedUp))
 	lastDuration := min(max(status.Scheduled.Sub(status.BackedUp), 0), 2*longestTransfer) // bounded, because a clock can have been wrong
 	// The backup gets a grace period, plus as much time as the last one took.
 	interval := schedule.Next(due).Sub(due)
@@ -99,14 +99,14 @@ func (v *volume) checkRepository(name string) error {
 // recordBackupError stores the error of a backup to the schedule's repository, so that it outlasts
 // a change of leader. What checkRepository finds is not stored, because it ends without a backup.
 func (v *volume) recordBackupError(repository string, err error) {
-	if v.options.BackupSchedule != nil && repository == v.options.BackupTo && v.checkRepository(repository) == nil {
+	if v.backups.Schedule != nil && repository == v.backups.Repository && v.checkRepository(repository) == nil {
 		v.status.BackupError = fmt.Sprintf("%.800s", err) // at most 800 characters
 	}
 }
 
 // backupError returns why the last backup failed or the next one will, or "".
 func (v *volume) backupError() string {
-	if err := v.checkRepository(v.options.BackupTo); err != nil {
+	if err := v.checkRepository(v.backups.Repository); err != nil {
 		return err.Error()
 	}
 	return v.status.BackupError
@@ -114,7 +114,7 @@ func (v *volume) backupError() string {
 
 // expectsBackups is false while the volume is unavailable, which is then the problem to report.
 func (v *volume) expectsBackups() bool {
-	return v.claim != nil && v.options.BackupSchedule != nil && v.diskReachable()
+	return v.backups.Schedule != nil && v.diskReachable()
 }
 
 // explainBackup returns nil unless scheduled backups fail or are overdue.
@@ -122,10 +122,14 @@ func (v *volume) explainBackup(now time.Time) *messages.Reason {
 	if !v.expectsBackups() {
 		return nil
 	}
-	last := lastBackupText(v.status.BackedUp)
+	last := lastBackupText(v.lastBackupTime())
 	retry := phrase.AdminCommand("troupe volume backup -n " + v.claim.Namespace + " " + v.claim.Name)
 	if text := v.backupError(); text != "" {
 		r := why.Stuck(catalog.BackupFailed, "cannot be backed up: %s; %s. After you correct the cause, test it with %s", text, last, retry)
+		if v.backsUpAutomatically() {
+			why.Append(r, `. Without a schedule, the PVC is backed up daily with a pause of at most %s. To allow a longer one, set its annotation `+
+				`troupe.sh/longest-pause, or choose a quiet time with troupe.sh/backup-schedule; the schedule "never" turns its backups off`, v.backups.Pause)
+		}
 		if op := v.taskByKind[backingUp]; op != nil {
 			r.NextTry = why.Time(op.nextAttempt)
 		}
@@ -133,10 +137,12 @@ func (v *volume) explainBackup(now time.Time) *messages.Reason {
 	}
 	if deadline := v.backupDeadline(); !now.Before(deadline) {
 		return why.Since(why.Stuck(catalog.BackupOverdue, "is overdue for a backup, and %s: check that repository %s responds and that the pods' backup hooks finish, then run %s",
-			last, v.options.BackupTo, retry), deadline, time.Time{})
+			last, v.backups.Repository, retry), deadline, time.Time{})
 	}
 	return nil
 }
+
+func (v *volume) lastBackupTime() time.Time { return v.status.LastBackupTime(repositoriesIn(v.hub)) }
 
 func lastBackupText(t time.Time) string {
 	if t.IsZero() {

@@ -2,6 +2,7 @@ package persistentvolumes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -59,6 +60,8 @@ const (
 	fencing      taskKind = "fenced"
 	verifying    taskKind = "verified"
 	requesting   taskKind = "processed" // a step of a request, such as a move or a restore
+
+	backingUpOnRequest taskKind = "backed up on request"
 )
 
 // failureReasons holds the Event reason for each kind of failed task.
@@ -71,7 +74,11 @@ var bySeverity = []taskKind{provisioning, backingUp, copying, growing, removing,
 
 // transfers are the kinds whose duration grows with the volume. They can be silent for long, while they wait for
 // a slot or for the receiver. Keepalives end the call if the node stops responding.
-var transfers = []taskKind{copying, backingUp, requesting}
+var transfers = []taskKind{copying, backingUp, backingUpOnRequest, requesting}
+
+// isBackup reports whether tasks of this kind run beside the others. A backup can take hours, and must not delay a
+// standby copy.
+func (k taskKind) isBackup() bool { return k == backingUp || k == backingUpOnRequest }
 
 // task is a background operation on nodes, with its outcome.
 type task struct {
@@ -84,6 +91,7 @@ type task struct {
 	failures    int
 	nextAttempt time.Time // time of the next attempt; zero until it is scheduled
 	reported    bool      // err was reported in an Event
+	disruptive  bool      // an attempt pauses pods that nobody has asked to pause
 }
 
 const (
@@ -94,17 +102,36 @@ const (
 
 // failedPermanently reports whether the task has a non-transient error or has run out of attempts.
 func (op *task) failedPermanently() bool {
-	transient := []codes.Code{codes.Unavailable, codes.Canceled, codes.Internal} // a stopping agent can cause any of these
-	return op.err != nil && (op.failures >= maxAttempts || !slices.Contains(transient, status.Code(op.err)))
+	return op.err != nil && (op.failures >= maxAttempts || !isTransient(op.err))
 }
 
-// tasks holds one actor's tasks, which run one at a time. A restart loses them, so each must be idempotent.
+// isTransient reports whether a stopping agent can have caused err.
+func isTransient(err error) bool {
+	return slices.Contains([]codes.Code{codes.Unavailable, codes.Canceled, codes.Internal}, status.Code(err))
+}
+
+// retryDelay returns the delay after the task's last failure.
+func (op *task) retryDelay() time.Duration {
+	_, reachedNode := errors.AsType[nodeError](op.err)
+	if op.disruptive && reachedNode && !isTransient(op.err) {
+		return backoff.Delay(op.failures, time.Hour, 12*time.Hour)
+	}
+	return backoff.Delay(op.failures, time.Second, retryMax)
+}
+
+// lane runs tasks one at a time.
+type lane struct {
+	current  *task
+	lastKind taskKind
+}
+
+// tasks holds one actor's tasks. A restart loses them, so each must be idempotent.
 type tasks struct {
-	taskByKind   map[taskKind]*task
-	current      *task
-	lastKind     taskKind
-	now          time.Time // the time of the current reconcile
-	requeueAfter time.Duration
+	taskByKind           map[taskKind]*task
+	mainLane, backupLane lane
+	exclusiveLanes       bool      // a lane waits for the other
+	now                  time.Time // the time of the current reconcile
+	requeueAfter         time.Duration
 }
 
 // beginReconcile starts a reconcile.
@@ -142,41 +169,53 @@ func ensureTask[T any](ts *tasks, kind taskKind, key string, do func(context.Con
 // taskKinds returns the kinds that have a task in round-robin order, ending with the one that ran last.
 func (ts *tasks) taskKinds() []taskKind {
 	names := slices.Sorted(maps.Keys(ts.taskByKind))
-	i := slices.Index(names, ts.lastKind) + 1
+	i := slices.Index(names, ts.mainLane.lastKind) + 1
 	return slices.Concat(names[i:], names[:i])
 }
 
-// scheduleTasks ends a reconcile that writes nothing. It drops the tasks that were not requested, and continues the
-// running task or starts the next.
+// scheduleTasks ends a reconcile that writes nothing. It drops the tasks that were not requested, and continues each
+// lane's running task or starts the next.
 func (ts *tasks) scheduleTasks() reconcile.Decision {
 	maps.DeleteFunc(ts.taskByKind, func(_ taskKind, op *task) bool { return !op.wanted })
-	if ts.taskByKind[ts.lastKind] != ts.current {
-		ts.current = nil
+	for _, l := range []*lane{&ts.mainLane, &ts.backupLane} {
+		if ts.taskByKind[l.lastKind] != l.current {
+			l.current = nil
+		}
 	}
 	for _, kind := range ts.taskKinds() {
 		op := ts.taskByKind[kind]
 		if op.err != nil && op.nextAttempt.IsZero() {
-			op.nextAttempt = ts.now.Add(backoff.Delay(op.failures, time.Second, retryMax))
+			op.nextAttempt = ts.now.Add(op.retryDelay())
 		}
-		if ts.current == nil && op.result == nil && ts.reachedOrRequeue(op.nextAttempt) {
-			ts.current, ts.lastKind, op.began = op, kind, ts.now
+		own, other := &ts.mainLane, &ts.backupLane
+		if kind.isBackup() {
+			own, other = other, own
+		}
+		isBusy := own.current != nil || ts.exclusiveLanes && other.current != nil
+		if !isBusy && op.result == nil && ts.reachedOrRequeue(op.nextAttempt) {
+			own.current, own.lastKind, op.began = op, kind, ts.now
 		}
 	}
-	op := ts.current
+	return reconcile.Decision{Again: ts.requeueAfter, Task: ts.mainLane.runningTask(), LongTask: ts.backupLane.runningTask()}
+}
+
+// runningTask returns nil if the lane is idle.
+func (l *lane) runningTask() *reconcile.Task {
+	op := l.current
 	if op == nil {
-		return reconcile.Decision{Again: ts.requeueAfter}
+		return nil
 	}
 	done := func(result any, err error) {
-		ts.current, op.err, op.nextAttempt, op.reported = nil, err, time.Time{}, false
+		l.current, op.err, op.nextAttempt, op.reported = nil, err, time.Time{}, false
 		if err == nil {
 			op.result = result
 		} else {
 			op.failures++
 		}
 	}
-	next := &reconcile.Task{Name: fmt.Sprint(ts.lastKind, op.key, op.began), Do: op.do, Done: done}
-	if slices.Contains(transfers, ts.lastKind) {
+	next := &reconcile.Task{Name: fmt.Sprint(l.lastKind, op.key, op.began), Do: op.do, Done: done}
+	if slices.Contains(transfers, l.lastKind) {
 		next.ReportAfter = longestTransfer
 	}
-	return reconcile.Decision{Again: ts.requeueAfter, Task: next}
+	return next
 }

@@ -3,30 +3,18 @@ package persistentvolumes
 import (
 	"context"
 	"slices"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
-	"github.com/troupe-sh/troupe/actors/kit/mailbox"
-	"github.com/troupe-sh/troupe/actors/kit/reconcile"
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
-	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // FetchImages returns once node has the images of a pod that runs elsewhere.
 type FetchImages func(ctx context.Context, node string, p *corev1.Pod) error
-
-// NewWithImages is [New] for a volume whose moves fetch its pods' images before they stop the pods.
-func NewWithImages(hub *journal.Hub, key api.Key, disks Disks, detection time.Duration, fetch FetchImages) func(mailbox.Work) reconcile.Decider {
-	return func(w mailbox.Work) reconcile.Decider {
-		return &state{hub: hub, key: key, disks: disks, fetchImages: fetch, failureDetectionTime: detection, newID: w.NewUID, noSpaceAt: map[string]time.Time{}}
-	}
-}
 
 // awaitsImages reports whether job has yet to fetch images. That comes before the first copy, because what the pods
 // write after that copy is sent while they are stopped.

@@ -23,18 +23,29 @@ func repositoriesIn(hub *journal.Hub) persistent.Repositories {
 
 // openRepository returns how node reaches the backups at path, NAMESPACE/NAME, in the named repository.
 func openRepository(ctx context.Context, hub *journal.Hub, disks Disks, name, path, node string) (*messages.Repository, error) {
-	secret := repositoriesIn(hub)(name)
+	return repositoryAccess{repository: name, path: path, node: node}.open(ctx, hub, disks)
+}
+
+// repositoryAccess holds the arguments of [openRepository], and the purpose of the access.
+type repositoryAccess struct {
+	repository, path, node string
+	automatic              bool // as in [messages.RepositoryRoot]
+}
+
+func (a repositoryAccess) open(ctx context.Context, hub *journal.Hub, disks Disks) (*messages.Repository, error) {
+	secret := repositoriesIn(hub)(a.repository)
 	if secret == nil {
-		return nil, persistent.NoRepository(name)
+		return nil, persistent.NoRepository(a.repository)
 	}
-	r, host, err := persistent.RepositoryOf(secret, path)
+	r, host, err := persistent.RepositoryOf(secret, a.path)
 	if err != nil {
 		return nil, err
 	}
+	r.Root.Automatic = a.automatic
 	// If an initialized location turns out to be empty, as when its disk is not mounted, the node reports an error
 	// instead of creating a new repository there.
 	r.Root.Initialized = r.Root.Initialized || holdsBackups(hub, persistent.LocationOf(secret))
-	if host == "" || host == node {
+	if host == "" || host == a.node {
 		return r, nil
 	}
 	if err := checkNodesAvailable(hub, host); err != nil {
@@ -42,7 +53,7 @@ func openRepository(ctx context.Context, hub *journal.Hub, disks Disks, name, pa
 	}
 	// The directory is on another node, which must issue a ticket that grants node access to it.
 	ticket, err := callNode(ctx, disks, host, messages.DisksClient.CreateTicket, &messages.CreateTicket{
-		Holder: node, To: &messages.CreateTicket_Folder{Folder: r.GetFolder()}, Root: r.Root,
+		Holder: a.node, To: &messages.CreateTicket_Folder{Folder: r.GetFolder()}, Root: r.Root,
 	})
 	r.Place = &messages.Repository_Ticket{Ticket: ticket}
 	return r, err

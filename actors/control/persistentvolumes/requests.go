@@ -95,7 +95,7 @@ func (v *volume) advanceJob() []command.Change {
 	case job.Verb == persistent.Import && len(v.podsBlockingImport()) > 0: // all are terminating
 		return v.stopMountingPods(job)
 	case job.Verb == persistent.BackUp:
-		repository := cmp.Or(job.Repository, v.options.BackupTo)
+		repository := cmp.Or(job.Repository, v.backups.Repository)
 		return v.runTransfer(job, "backup", v.backUp(repository, backupRequestOf(job)), func() []command.Change {
 			warnings := v.recordBackup(repository, job.Began)
 			return append(v.finishJob(nil), warnings...)
@@ -210,7 +210,11 @@ func (v *volume) initialTransfer(job *persistent.Job) transfer {
 
 // runTransfer runs one of job's transfers, and calls onSuccess when it has succeeded.
 func (v *volume) runTransfer(job *persistent.Job, phase string, do transfer, onSuccess step) []command.Change {
-	done, op := ensureTask(&v.tasks, requesting, job.ID+phase, do)
+	kind := requesting
+	if job.Verb == persistent.BackUp {
+		kind = backingUpOnRequest
+	}
+	done, op := ensureTask(&v.tasks, kind, job.ID+phase, do)
 	if done == nil {
 		return v.failIfPermanent(op)
 	}
@@ -224,7 +228,7 @@ func (v *volume) failIfPermanent(op *task) []command.Change {
 		return nil
 	}
 	if job := v.status.Job; job.Verb == persistent.BackUp {
-		v.recordBackupError(cmp.Or(job.Repository, v.options.BackupTo), op.err)
+		v.recordBackupError(cmp.Or(job.Repository, v.backups.Repository), op.err)
 	}
 	return v.finishJob(op.err)
 }

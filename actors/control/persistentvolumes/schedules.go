@@ -2,6 +2,7 @@ package persistentvolumes
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"fmt"
 	"math"
 	"time"
@@ -10,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -22,25 +24,45 @@ func (v *volume) diskReachable() bool {
 // their start on the leader's clock, so the data is at least that recent regardless of the node's clock.
 // Schedules use UTC unless they specify a time zone.
 func (v *volume) runScheduledBackup() []command.Change {
-	status, options := &v.status, v.options
-	last := cmp.Or(status.Scheduled, v.pv.CreationTimestamp.Time)
-	if options.BackupSchedule == nil || !v.diskReachable() || !v.scheduleDue(options.BackupSchedule, last) {
+	status, policy := &v.status, v.backups
+	if !v.expectsBackups() || v.backsUpAutomatically() && !v.nodeGuardsBackups() {
 		return nil
 	}
-	keep := backupsToKeep(options.BackupKeep, options.BackupSchedule.Next(last.UTC()), v.now)
-	// A task with another key starts without backoff. The key includes the repository's error, so that adding
-	// a missing repository ends the backoff.
-	key := fmt.Sprint(status.Scheduled, options.BackupTo, options.LongestPause, v.checkRepository(options.BackupTo))
-	done, op := ensureTask(&v.tasks, backingUp, key, v.backUp(options.BackupTo, &messages.BackUpDisk{Scheduled: true, Keep: keep}))
+	last := cmp.Or(status.Scheduled, v.pv.CreationTimestamp.Time)
+	planned := v.nextBackupAfter(last)
+	if !v.inFuture(last) && !v.reachedOrRequeue(planned) {
+		return nil
+	}
+	request := &messages.BackUpDisk{Scheduled: true, Keep: backupsToKeep(v.options.BackupKeep, planned, v.now)}
+	// A task with another key starts without backoff, so that a corrected setting or repository is tried immediately.
+	key := fmt.Sprint(status.Scheduled, policy.Mode, policy.Repository, policy.Pause, v.options.BackupKeep, settingsOf(repositoriesIn(v.hub)(policy.Repository)))
+	done, op := ensureTask(&v.tasks, backingUp, key, v.backUp(policy.Repository, request))
+	op.disruptive = v.backsUpAutomatically()
 	if done == nil {
 		return nil
 	}
 	status.Scheduled = v.now // when the schedule last completed a backup
-	warnings := v.recordBackup(options.BackupTo, op.began)
+	warnings := v.recordBackup(policy.Repository, op.began)
 	if v.inFuture(last) {
 		warnings = append(warnings, v.event(corev1.EventTypeWarning, "ClockSkew", "The backup schedule was restarted, because its last recorded time, %s, is in the future: check the servers' clocks", formatTime(last)))
 	}
-	return v.saveStatus(append(warnings, v.event(corev1.EventTypeNormal, "BackedUp", "A backup was written to repository %s and verified", options.BackupTo))...)
+	return v.saveStatus(append(warnings, v.event(corev1.EventTypeNormal, "BackedUp", "A backup was written to repository %s and verified", policy.Repository))...)
+}
+
+// nextBackupAfter returns the next time of the backup schedule, which the volume must have.
+func (v *volume) nextBackupAfter(last time.Time) time.Time {
+	if v.backsUpAutomatically() {
+		last = latest(last, v.automaticBackupsBegin())
+	}
+	return v.backups.Schedule.Next(last.UTC())
+}
+
+// settingsOf returns a digest of a repository's location, credentials and mode. secret can be nil.
+func settingsOf(secret *corev1.Secret) [sha256.Size]byte {
+	if secret == nil {
+		return [sha256.Size]byte{}
+	}
+	return sha256.Sum256(fmt.Append(nil, secret.Data, persistent.RepositoryStatusOf(secret).ReadOnly))
 }
 
 // maxSkew is the difference between the clocks of two leaders that counts as normal.

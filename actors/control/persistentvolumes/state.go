@@ -28,10 +28,22 @@ import (
 	"github.com/troupe-sh/troupe/cluster/liveness"
 )
 
-// New returns the Decider factory for the PersistentVolume with the given key. detection is how long the
-// leader takes to mark a failed node as unreachable.
-func New(hub *journal.Hub, key api.Key, disks Disks, detection time.Duration) func(mailbox.Work) reconcile.Decider {
-	return NewWithImages(hub, key, disks, detection, nil)
+// Config holds the settings and dependencies of a volume's actor.
+type Config struct {
+	Disks        Disks
+	FetchImages  FetchImages   // nil: a move fetches no images
+	Detection    time.Duration // how long the leader takes to mark a failed node as unreachable
+	StateBackups StateBackups  // can reserve a repository
+}
+
+// New returns the Decider factory for the PersistentVolume with the given key.
+func New(hub *journal.Hub, key api.Key, c Config) func(mailbox.Work) reconcile.Decider {
+	return func(w mailbox.Work) reconcile.Decider {
+		return &state{
+			hub: hub, key: key, disks: c.Disks, fetchImages: c.FetchImages, failureDetectionTime: c.Detection, stateBackups: c.StateBackups,
+			newID: w.NewUID, noSpaceAt: map[string]time.Time{},
+		}
+	}
 }
 
 // state is the in-memory state of a volume's actor.
@@ -46,7 +58,8 @@ type state struct {
 	mayHaveMounted    map[types.UID]bool   // the pods that may have had the volume mounted when a job blocked new ones; nil: not known yet
 	noSpaceAt         map[string]time.Time // when each node last failed to create a copy's disk, for example for lack of space
 
-	fetchImages FetchImages // nil: a move fetches no images
+	fetchImages  FetchImages
+	stateBackups StateBackups
 
 	renewal    renewal // of the running import
 	lastSearch search  // the last result of findDisk
@@ -65,6 +78,7 @@ type volume struct {
 	status  persistent.Status
 	claim   *corev1.PersistentVolumeClaim // nil if the volume has no PVC
 	options volumepolicy.Options
+	backups volumepolicy.BackupPolicy
 	pods    []*corev1.Pod // the non-terminal pods that use the PVC
 
 	standbyVerified bool // set by verifyStandby
@@ -88,6 +102,10 @@ func (s *state) read() (*volume, error) {
 		}
 	}
 	v.options, err = volumepolicy.OptionsOf(status.Parameters, annotations)
+	v.backups = volumepolicy.BackupPolicy{Repository: status.Repository()}
+	if v.claim != nil {
+		v.backups = volumepolicy.BackupsOf(v.claim, status, repositoriesIn(s.hub))
+	}
 	return v, err
 }
 
@@ -95,7 +113,8 @@ func (s *state) read() (*volume, error) {
 func (s *state) Decide(now time.Time) reconcile.Decision {
 	s.beginReconcile(now)
 	if v, err := s.read(); v != nil && err == nil {
-		for _, step := range append(v.steps(), v.reportFailures) {
+		s.exclusiveLanes = !v.nodeGuardsBackups()
+		for _, step := range slices.Concat([]step{v.recordDefaultRepository}, v.steps(), []step{v.reportFailures}) {
 			if changes := step(); changes != nil {
 				return reconcile.Decision{Changes: changes}
 			}
@@ -113,18 +132,25 @@ func (v *volume) steps() []step {
 	switch {
 	case len(v.status.Former) > 0: // a job has replaced disks that must be kept
 		return []step{v.retainFormerDisk}
+	case v.status.Job != nil && v.status.Job.Verb == persistent.BackUp && v.claim != nil: // it must not delay the standby copy
+		return append([]step{v.advanceJob}, v.boundSteps()...)
 	case v.status.Job != nil: // a request, such as a move or a restore, is in progress
 		return []step{v.advanceJob}
 	case persistent.RequestOf(v.pv) != nil:
 		return []step{v.acceptRequest}
 	case v.claim != nil:
-		return []step{v.recordClaimMetadata, v.findDisk, v.activateFailover, v.verifyStandby, v.failOver, v.recordDiskSize, v.grow, v.maintainStandby, v.runScheduledBackup, v.removeDiscardedDisks}
+		return append(v.boundSteps(), v.runScheduledBackup)
 	case v.pv.DeletionTimestamp != nil:
 		return []step{v.finalize, v.removeDiscardedDisks}
 	case v.pv.Status.Phase == corev1.VolumeReleased:
 		return []step{v.expire, v.maintainStandby, v.trim, v.enforceQuota, v.removeDiscardedDisks}
 	}
 	return []step{v.removeDiscardedDisks}
+}
+
+// boundSteps returns the steps that maintain a volume with a PVC.
+func (v *volume) boundSteps() []step {
+	return []step{v.recordClaimMetadata, v.findDisk, v.activateFailover, v.verifyStandby, v.failOver, v.recordDiskSize, v.grow, v.maintainStandby, v.removeDiscardedDisks}
 }
 
 // saveStatus returns the write of v.status to the PersistentVolume, followed by more.
@@ -151,7 +177,7 @@ func (v *volume) reportFailures() (events []command.Change) {
 			continue
 		}
 		if kind == backingUp {
-			v.recordBackupError(v.options.BackupTo, op.err)
+			v.recordBackupError(v.backups.Repository, op.err)
 		}
 		if trouble = cmp.Or(trouble, failureReasons[kind]); !op.reported {
 			op.reported = true

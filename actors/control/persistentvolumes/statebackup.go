@@ -2,9 +2,7 @@ package persistentvolumes
 
 import (
 	"context"
-	"crypto/sha256"
 	"fmt"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -12,7 +10,6 @@ import (
 
 	"github.com/troupe-sh/troupe/actors/kit/mailbox"
 	"github.com/troupe-sh/troupe/actors/kit/reconcile"
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -62,16 +59,7 @@ func (b *stateBackup) repository() *corev1.Secret {
 	if b.config.Repository != "" {
 		return repositoriesIn(b.hub)(b.config.Repository)
 	}
-	if secret := repositoriesIn(b.hub)(persistent.DefaultRepository); secret != nil {
-		return secret
-	}
-	var all []*corev1.Secret
-	for _, r := range b.hub.List(api.Secrets, metav1.NamespaceSystem) {
-		if strings.HasPrefix(r.Key.Name, persistent.RepositoryPrefix) {
-			all = append(all, journal.MustDecode[*corev1.Secret](r))
-		}
-	}
-	return persistent.StateRepository(all)
+	return persistent.StateRepository(allRepositories(b.hub))
 }
 
 // backUpIfDue requests a backup once the interval has passed, and returns the writes that record its
@@ -89,7 +77,7 @@ func (b *stateBackup) backUpIfDue(secret *corev1.Secret, cluster string) []comma
 	if repoStatus.ReadOnly || !clockWasWrong && !b.reachedOrRequeue(last.Add(b.config.Interval)) {
 		return nil
 	}
-	settings := sha256.Sum256(fmt.Append(nil, secret.Data)) // new credentials end the backoff
+	settings := settingsOf(secret) // new credentials end the backoff
 	keep := int32(b.config.Keep)
 	if !last.IsZero() {
 		keep = backupsToKeep(keep, last.Add(b.config.Interval), b.now)

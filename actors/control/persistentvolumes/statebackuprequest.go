@@ -20,13 +20,14 @@ func (c StateBackups) Take(ctx context.Context, hub *journal.Hub, disks Disks, n
 	if c.NoRepository && m.Repository == "" {
 		return nil, errors.New(`snapshots.repository is "none" in the leader's configuration: name a repository with --to`)
 	}
+	forVolumes := c.DefaultRepository(hub)
 	c.Repository = cmp.Or(m.Repository, c.Repository)
 	b := &stateBackup{hub: hub, node: node, config: c, disks: disks}
 	secret := b.repository()
 	if secret == nil {
 		return nil, persistent.NoRepository(cmp.Or(c.Repository, persistent.DefaultRepository))
 	}
-	result := &volumedata.StateBackupResult{Node: node, Repository: persistent.RepositoryName(secret)}
+	result := &volumedata.StateBackupResult{Node: node, Repository: persistent.RepositoryName(secret), DefaultRepository: forVolumes}
 	if err := checkWritable(result.Repository, secret); err != nil {
 		return nil, err
 	}

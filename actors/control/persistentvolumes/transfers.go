@@ -95,8 +95,12 @@ func backupRequestOf(job *persistent.Job) *messages.BackUpDisk {
 
 // backUp completes request and returns the transfer that writes the backup.
 func (v *volume) backUp(repository string, request *messages.BackUpDisk) transfer {
-	node := v.status.Node
-	request.Disk, request.Volume, request.LongestPause = v.status.Disk, v.pv.Name, durationpb.New(v.options.LongestPause)
+	node, longestPause := v.status.Node, v.options.LongestPause
+	access := repositoryAccess{repository: repository, path: persistent.ClaimOf(v.pv), node: node}
+	if request.Scheduled {
+		longestPause, access.automatic = v.backups.Pause, v.backsUpAutomatically()
+	}
+	request.Disk, request.Volume, request.LongestPause = v.status.Disk, v.pv.Name, durationpb.New(longestPause)
 	for _, p := range v.scheduledPods() {
 		if hook, _ := persistent.HookOf(p); hook != nil {
 			request.Hooks = append(request.Hooks, hook)
@@ -106,7 +110,7 @@ func (v *volume) backUp(repository string, request *messages.BackUpDisk) transfe
 		if err := v.checkRepository(repository); err != nil {
 			return nil, err
 		}
-		if request.To, err = openRepository(ctx, v.hub, v.disks, repository, persistent.ClaimOf(v.pv), node); err != nil {
+		if request.To, err = access.open(ctx, v.hub, v.disks); err != nil {
 			return nil, err
 		}
 		return callNode(ctx, v.disks, node, messages.DisksClient.BackUpDisk, request)
@@ -120,7 +124,7 @@ func (v *volume) recordBackup(repository string, began time.Time) []command.Chan
 		b.Location = persistent.LocationOf(secret)
 	}
 	v.status.RecordBackup(b, repositories)
-	if repository == v.options.BackupTo {
+	if repository == v.backups.Repository {
 		v.status.BackupError = ""
 	}
 	if warning := v.status.BackupWarning(repositories); warning != "" {
@@ -132,7 +136,7 @@ func (v *volume) recordBackup(repository string, began time.Time) []command.Chan
 // restore returns the transfer that writes a backup to the job's new disk.
 func (v *volume) restore(job persistent.Job) transfer {
 	return func(ctx context.Context) (*messages.Transfer, error) {
-		from, err := openRepository(ctx, v.hub, v.disks, cmp.Or(job.Repository, v.options.BackupTo), cmp.Or(job.Of, persistent.ClaimOf(v.pv)), job.Next.Node)
+		from, err := openRepository(ctx, v.hub, v.disks, cmp.Or(job.Repository, v.backups.Repository), cmp.Or(job.Of, persistent.ClaimOf(v.pv)), job.Next.Node)
 		if err != nil {
 			return nil, err
 		}

@@ -47,6 +47,8 @@ type Decision struct {
 	Changes []command.Change
 	Again   time.Duration // if not 0, requeue after this time, or when the clock is stepped; ignored with Changes
 	Task    *Task         // the task that should be running; ignored with Changes
+	// LongTask is like Task, and runs concurrently with it, for work that must not delay the others.
+	LongTask *Task
 }
 
 // Reminder is the interval for repeating an Event whose cause persists. Events expire after an hour.
@@ -135,7 +137,7 @@ type reconciler struct {
 	lastErr       error     // of the last commit
 	notAdmitted   bool      // lastErr is from the admission of the object's pods, so its owner can see it
 
-	task runningTask
+	task, longTask runningTask
 
 	admitting bool     // Deps.Admit is running
 	admission admitted // the admission result for the commit in flight
@@ -195,7 +197,8 @@ func (r *reconciler) reconcile(ctx actor.Context) {
 		r.write(ctx, d.Changes)
 		return
 	}
-	r.run(ctx, d.Task)
+	r.run(ctx, &r.task, d.Task)
+	r.run(ctx, &r.longTask, d.LongTask)
 	r.requeueAfter(ctx, d.Again)
 }
 

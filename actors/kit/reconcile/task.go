@@ -27,19 +27,19 @@ type runningTask struct {
 	cancel context.CancelFunc
 }
 
-// run starts t unless it is already running, and cancels any other task. t may be nil.
-func (r *reconciler) run(ctx actor.Context, t *Task) {
-	if r.task.Task != nil {
-		if t != nil && t.Name == r.task.Name {
+// run starts t unless it is the running task, which it cancels otherwise. t may be nil.
+func (r *reconciler) run(ctx actor.Context, running *runningTask, t *Task) {
+	if running.Task != nil {
+		if t != nil && t.Name == running.Name {
 			return
 		}
-		r.task.cancel()
+		running.cancel()
 	}
-	r.task = runningTask{Task: t}
+	*running = runningTask{Task: t}
 	if t != nil {
 		deadline := step.ReportSilence(cmp.Or(t.ReportAfter, 10*time.Minute))
-		r.task.cancel = step.Call(ctx, r.work, "run task", deadline, t.Do, func(ctx actor.Context, result any, err error) {
-			r.task = runningTask{}
+		running.cancel = step.Call(ctx, r.work, "run task", deadline, t.Do, func(ctx actor.Context, result any, err error) {
+			*running = runningTask{}
 			t.Done(result, err)
 			r.reconcile(ctx)
 		})

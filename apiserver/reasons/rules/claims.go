@@ -77,8 +77,7 @@ func nodesNeeded(v view.View, code string, s persistent.Status) []string {
 	case catalog.NoStandby: // any node could have taken the copy
 		return v.NodeNames()
 	case catalog.BackupFailed, catalog.BackupOverdue:
-		o, _ := volumepolicy.OptionsOf(s.Parameters, s.Annotations) // the API has validated both
-		repository := api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: persistent.RepositoryPrefix + o.BackupTo}
+		repository := api.Key{Resource: api.Secrets, Namespace: metav1.NamespaceSystem, Name: persistent.RepositoryPrefix + s.Repository()}
 		if secret := view.Get[*corev1.Secret](v, repository); secret != nil {
 			return []string{persistent.NodeOf(persistent.LocationOf(secret))}
 		}

@@ -47,12 +47,23 @@ func backupsOf(report order.Report) (all []*messages.Backup) {
 
 // BackUpDisk implements [messages.DisksServer].
 func (s *Server) BackUpDisk(ctx context.Context, m *messages.BackUpDisk) (*messages.Transfer, error) {
+	isAutomatic := m.GetTo().GetRoot().GetAutomatic()
+	if isAutomatic {
+		unlock, err := s.config.Locks.Lock(ctx, nil, automaticLock)
+		if err != nil {
+			return nil, toStatus(err)
+		}
+		defer unlock()
+	}
 	namespace := s.namespaceOf(m.Disk)
 	if err := s.backups.Acquire(ctx, namespace, 1, backupLimit); err != nil {
 		return nil, toStatus(err)
 	}
 	defer s.backups.Release(namespace, 1)
-	return s.transfer(ctx, m.Disk, disk.Read, func(ctx context.Context, w *disk.Work) (order.Report, error) {
+	return s.transfer(ctx, m.Disk, disk.BackUp, func(ctx context.Context, w *disk.Work) (order.Report, error) {
+		if isAutomatic {
+			w.Scratch.Spare = automaticSpare(w.Scratch.Spare)
+		}
 		return s.runBackupProcess(ctx, m.To, order.Order{
 			Verb: order.BackUp, Path: w.Path, Scratch: w.Scratch,
 			Claim: w.Claim, Volume: m.Volume, Disk: w.ID, Size: w.Size, Scheduled: m.Scheduled, Keep: int(m.Keep),
@@ -90,8 +101,8 @@ func (s *Server) transfer(ctx context.Context, id string, a disk.Access, f func(
 	defer s.slots.Release(namespace, 1)
 	began := time.Now()
 	err = s.config.Store.Work(ctx, id, a, func(ctx context.Context, w *disk.Work) error {
-		ctx = s.progress.track(ctx, id)
-		defer s.progress.forget(id)
+		ctx = s.progress.track(ctx, backupCounter(id))
+		defer s.progress.forget(backupCounter(id))
 		report, err := f(ctx, w)
 		for _, b := range report.Backups { // at most one
 			done = &messages.Transfer{

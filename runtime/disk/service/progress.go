@@ -32,11 +32,16 @@ func (p *progressCounters) track(ctx context.Context, id string) context.Context
 
 func (p *progressCounters) forget(id string) { p.byDisk.Delete(id) }
 
-func (p *progressCounters) of(id string) uint64 {
-	if counter, ok := p.byDisk.Load(id); ok {
-		return counter.(*atomic.Uint64).Load()
+// backupCounter takes the place of a disk's ID for a backup or restore, because a copy can run beside a backup.
+func backupCounter(id string) string { return id + "/backup" }
+
+func (p *progressCounters) of(id string) (sum uint64) {
+	for _, key := range []string{id, backupCounter(id)} {
+		if counter, ok := p.byDisk.Load(key); ok {
+			sum += counter.(*atomic.Uint64).Load()
+		}
 	}
-	return 0
+	return sum
 }
 
 // ProgressClient is a client whose transfers report progress through their context.

@@ -40,6 +40,9 @@ func webdavHandler(dir string, root *messages.RepositoryRoot, prefix string, ver
 		return nil, fmt.Errorf("stat %s: %w", dir, err)
 	}
 	evictionThreshold := host.StorageLeast(int64(stat.Blocks) * stat.Bsize)
+	if root.GetAutomatic() {
+		evictionThreshold = automaticSpare(evictionThreshold)
+	}
 	files := &webdav.Handler{Prefix: prefix, FileSystem: webdav.Dir(dir), LockSystem: webdav.NewMemLS()}
 	moves := &webdav.Handler{Prefix: prefix, FileSystem: syncingDir{webdav.Dir(dir)}, LockSystem: files.LockSystem}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

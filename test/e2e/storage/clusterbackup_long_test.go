@@ -3,7 +3,9 @@
 package storage_test
 
 import (
+	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -58,6 +60,7 @@ func TestClusterBackup(t *testing.T) {
 	s.waitOutput("Bound", "get", "pvc", "external")
 	s.Troupe("volume", "repository", "default", repository)
 	s.Troupe("annotate", "pvc", "data-keeper-0", "troupe.sh/backup-schedule=@every 10s", "troupe.sh/backup-keep=1")
+	s.Troupe("annotate", "pvc", "data-keeper-1", "troupe.sh/backup-schedule=never")
 	s.waitOutput("schedule", "volume", "backups", "data-keeper-0")
 
 	out := s.expectStderr("backup", 0, "backing up default/data-keeper-0", "backing up the cluster state",
@@ -89,7 +92,48 @@ func TestClusterBackup(t *testing.T) {
 	s.Troupe("scale", "statefulset", "keeper", "--replicas=1")
 	s.Troupe("delete", "pvc", "data-keeper-1")
 	s.waitOutput("Released", "get", "pv")
-	s.expectStderr("backup --all-volumes", 0, "is left out: no PVC uses it")
+	s.expectStderr("backup --all-volumes", 0, "the kept data of deleted or replaced volumes (1) is left out")
+}
+
+func TestARepositoryOfAnyNameProtectsEveryPVC(t *testing.T) {
+	t.Parallel()
+	repository, elsewhere := t.TempDir(), t.TempDir() // outlast the agent, which maintains them
+	s := volumeHost{e2e.StartWith(t, lab.Options{}, "busybox"), t}
+	s.apply(keeperStatefulSet(2))
+	e2e.WaitReady(t, s.Host, "keeper", 2)
+	s.Troupe("exec", "keeper-1", "--", "sh", "-c", "echo orders >/data/table")
+	out := s.expectStderr("volume repository usb "+repository, 0)
+	words, lines := strings.Fields(out), strings.Split(strings.TrimSpace(out), "\n")
+	key := s.Troupe("get", "secret", "-n", "kube-system", "troupe-backup-usb", "-o", "go-template={{.data.key | base64decode}}")
+	if strings.Count(out, "daily at") != 2 || !strings.Contains(lines[len(lines)-2], "That is about") || words[len(words)-1] != key {
+		t.Error("want both PVCs, their total size, and then the key")
+	}
+
+	t.Log("an interrupted run names what it has not saved")
+	s.Troupe("annotate", "--overwrite", "pod", "keeper-1", "troupe.sh/before-backup=until test -e /data/seen; do sleep 1; done")
+	command := s.TroupeCommand(t.Context(), "backup")
+	terminal := e2e.StartTerminal(t, command)
+	terminal.Expect("backing up default/data-keeper-1")
+	must.Succeed(t, command.Process.Signal(os.Interrupt))
+	terminal.Expect("interrupted, and lacks PVC default/data-keeper-1, the cluster state:")
+	s.Troupe("exec", "keeper-1", "--", "touch", "/data/seen")
+	lab.Eventually(t, e2e.Timeout, "the interrupted backup has ended", func() error {
+		if out := s.Troupe("volume", "ls"); strings.Contains(out, "BackingUp") {
+			return errors.New(out)
+		}
+		return nil
+	})
+
+	s.expectStderr("backup", 0)
+	s.Troupe("exec", "keeper-1", "--", "rm", "/data/table")
+	s.Troupe("volume", "restore", "data-keeper-1")
+	s.waitPodOutput("orders", "keeper-1", "cat /data/table")
+	s.Troupe("volume", "restore", "copy", "--of", "default/data-keeper-1")
+
+	s.Troupe("volume", "repository", "usb", elsewhere)
+	if out := s.Troupe("volume", "ls"); strings.Contains(out, " ago") {
+		t.Errorf("the new location has no backups, but:\n%s", out)
+	}
 }
 
 func TestBackupsAndRestoresShowProgress(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/sdk"
 )
 
-const repositoryFlag = "Name of the backup repository (default the PVC's repository, otherwise the one named default)"
+const repositoryFlag = "Name of the backup repository (default the PVC's repository, otherwise the cluster's default)"
 
 var errNegativeKeep = errors.New("--keep must be the number of backups to keep, or 0 to keep all")
 
@@ -31,7 +31,7 @@ func (v *volumes) newBackup() *cobra.Command {
 			troupe volume repository default /srv/backups
 			troupe volume backup data-db-0
 
-			# Back up every night and keep 14 backups
+			# Back up at midnight UTC, and keep 14 backups
 			troupe annotate pvc data-db-0 troupe.sh/backup-schedule=@daily troupe.sh/backup-keep=14`),
 	}, func(ctx context.Context, claim string) error {
 		if o.Keep < 0 {

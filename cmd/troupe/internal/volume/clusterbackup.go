@@ -5,17 +5,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"os"
+	"os/signal"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/api/persistent"
-	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/internal/safetext"
 	"github.com/troupe-sh/troupe/messages/volumedata"
@@ -37,11 +36,12 @@ func NewClusterBackup(a *connection.Agent, streams genericiooptions.IOStreams) *
 		Use:   "backup",
 		Short: "Back up the cluster's volumes and state now",
 		Long: templates.LongDesc(`
-			Back up every local PVC that has a backup schedule or an earlier backup, in all namespaces and one
-			after another. Then back up the cluster state, with the cluster images in use.
+			Back up every local PVC, in all namespaces and one after another. Then back up the cluster state,
+			with the cluster images in use.
 
-			A warning names each volume that is left out, such as a CSI volume. If a backup fails, the others
-			are still taken, and the exit code is 1.
+			A warning names the data that is left out: PVCs whose backup schedule is "never", ephemeral and CSI
+			volumes, unbound PVCs and writable host paths. If a backup fails, the others are still taken, and
+			the exit code is 1.
 
 			These backups and the scheduled ones never expire each other. Limit their number with --keep.`),
 		Example: templates.Examples(`
@@ -53,7 +53,7 @@ func NewClusterBackup(a *connection.Agent, streams genericiooptions.IOStreams) *
 		Args: cobra.NoArgs,
 		RunE: b.run(func(ctx context.Context, _ []string) error { return b.backUpCluster(ctx) }),
 	}
-	cmd.Flags().BoolVar(&b.allVolumes, "all-volumes", false, "Also back up the local PVCs that have no backups")
+	cmd.Flags().BoolVar(&b.allVolumes, "all-volumes", false, `Also back up ephemeral volumes, and the PVCs whose backup schedule is "never"`)
 	cmd.Flags().StringVar(&b.repository, "to", "", "Name of the repository for all PVCs and the state (default the repository that each already uses)")
 	cmd.Flags().Int32Var(&b.keep, "keep", 0, "Number of this command's backups to keep of each PVC and of the state; 0 keeps all")
 	return cmd
@@ -72,36 +72,62 @@ func (b *clusterBackup) backUpCluster(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("nothing was backed up: %w", err)
 	}
-	plans, err := b.planVolumes(ctx)
+	plan, err := b.planBackup(ctx, checked.DefaultRepository)
 	if err != nil {
 		return fmt.Errorf("nothing was backed up: %w", err)
 	}
-	var failed []string
-	record := func(what string, err error) {
-		if err != nil {
-			failed = append(failed, what)
-			fmt.Fprintf(b.ErrOut, "Cannot back up %s: %s\n", what, safetext.Line(err.Error(), safetext.MaxMessage))
+	for i, p := range plan.volumes {
+		if p.isOptional && b.allVolumes {
+			plan.volumes[i].leftOut = ""
 		}
 	}
-	for _, p := range plans {
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	context.AfterFunc(ctx, stop) // a second signal ends the process
+	missed := b.backUpAll(ctx, plan, checked.Node)
+	for _, line := range plan.omissions() {
+		fmt.Fprintln(b.ErrOut, "Warning:", line)
+	}
+	switch {
+	case len(missed) == 0:
+		return nil
+	case ctx.Err() != nil:
+		return fmt.Errorf("the backup was interrupted, and lacks %s: run the command again, once \"troupe volume ls -A\" shows no PVC as BackingUp", strings.Join(missed, ", "))
+	}
+	return fmt.Errorf("the backup lacks %s: fix the causes above and run the command again", strings.Join(missed, ", "))
+}
+
+// backUpAll returns what it has not saved.
+func (b *clusterBackup) backUpAll(ctx context.Context, plan backupPlan, leader string) (missed []string) {
+	attempt := func(what, remark string, backUp func() error) {
+		err := ctx.Err()
+		if err == nil {
+			err = backUp()
+		}
+		if err == nil {
+			return
+		}
+		missed = append(missed, what)
+		if ctx.Err() == nil {
+			fmt.Fprintf(b.ErrOut, "Cannot back up %s: %s%s\n", what, safetext.Line(err.Error(), safetext.MaxMessage), remark)
+		}
+	}
+	for _, p := range plan.volumes {
 		if p.leftOut == "" {
 			options := sdk.BackupOptions{Repository: cmp.Or(b.repository, p.repository), Keep: b.keep, ClusterBackup: true}
-			record(p.subject(), b.backUpPVC(ctx, p.namespace, p.claim, p.fullName(), options))
+			attempt(p.subject(), "; "+p.lastBackupText(), func() error { return b.backUpPVC(ctx, p.namespace, p.claim, p.fullName(), options) })
 		}
 	}
 	// The state comes last, because it records which repository has each volume's newest backup.
-	imagesErr, err := b.backUpState(ctx, checked.Node)
-	record("the cluster state", err)
-	record("some cluster images", imagesErr)
-	for _, p := range plans {
-		if p.leftOut != "" {
-			fmt.Fprintf(b.ErrOut, "Warning: %s is left out: %s\n", p.subject(), p.leftOut)
-		}
+	var imagesErr error
+	attempt("the cluster state", "", func() (err error) {
+		imagesErr, err = b.backUpState(ctx, leader)
+		return err
+	})
+	if imagesErr != nil {
+		attempt("some cluster images", "", func() error { return imagesErr })
 	}
-	if len(failed) > 0 {
-		return fmt.Errorf("the backup lacks %s: fix the causes above and run the command again", strings.Join(failed, ", "))
-	}
-	return nil
+	return missed
 }
 
 func (b *clusterBackup) backUpState(ctx context.Context, leader string) (imagesErr, err error) {
@@ -116,69 +142,4 @@ func (b *clusterBackup) backUpState(ctx context.Context, leader string) (imagesE
 		imagesErr = errors.New(result.ImagesError)
 	}
 	return imagesErr, nil
-}
-
-// volumePlan is what a cluster backup does with a PVC.
-type volumePlan struct {
-	namespace, claim string
-	repository       string // empty: the PVC's own
-	leftOut          string // why the PVC is not backed up
-	retainedVolume   string // instead of a PVC: the name of a volume that has none
-}
-
-func (p volumePlan) fullName() string { return p.namespace + "/" + p.claim }
-
-func (p volumePlan) subject() string {
-	if p.retainedVolume != "" {
-		return "volume " + p.retainedVolume
-	}
-	return "PVC " + p.fullName()
-}
-
-func (b *clusterBackup) planVolumes(ctx context.Context) (plans []volumePlan, _ error) {
-	pvs := map[string]*corev1.PersistentVolume{}
-	for pv, err := range b.pvs().All(ctx, metav1.ListOptions{}) {
-		if err != nil {
-			return nil, err
-		}
-		pvs[pv.Name] = pv
-		if persistent.Ours(pv) && persistent.IsRetained(pv) {
-			plans = append(plans, volumePlan{retainedVolume: pv.Name, leftOut: `no PVC uses it: if you need its data, find it with "troupe volume ls -A" and undelete it`})
-		}
-	}
-	for pvc, err := range b.pvcs().Namespace(metav1.NamespaceAll).All(ctx, metav1.ListOptions{}) {
-		if err != nil {
-			return nil, err
-		}
-		plans = append(plans, planVolume(pvc, pvs[pvc.Spec.VolumeName], b.allVolumes))
-	}
-	return plans, nil
-}
-
-// planVolume decides whether and where a PVC is backed up. pv can be nil.
-func planVolume(pvc *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume, allVolumes bool) volumePlan {
-	plan := volumePlan{namespace: pvc.Namespace, claim: pvc.Name}
-	switch {
-	case pv == nil || pvc.Status.Phase != corev1.ClaimBound:
-		plan.leftOut = "it is not bound to a volume"
-	case pv.Spec.CSI != nil:
-		plan.leftOut = fmt.Sprintf("its volume belongs to the CSI driver %s: back it up with that driver's tools", pv.Spec.CSI.Driver)
-	case !persistent.Ours(pv):
-		plan.leftOut = fmt.Sprintf("Troupe did not provision its volume %s: copy its data yourself", pv.Name)
-	}
-	if plan.leftOut != "" {
-		return plan
-	}
-	status, err := persistent.StatusOf(pv)
-	options, _ := volumepolicy.OptionsOf(status.Parameters, pvc.Annotations) // validated by the API
-	inOwnRepository := func(b persistent.BackupRecord) bool { return b.Repository == options.BackupTo }
-	switch {
-	case err != nil: // the backup reports it
-	case options.BackupSchedule != nil, slices.ContainsFunc(status.Backups, inOwnRepository):
-	case len(status.Backups) > 0 && options.BackupTo == persistent.DefaultRepository: // which may not exist
-		plan.repository = status.Backups[0].Repository
-	case status.BackedUp.IsZero() && !allVolumes:
-		plan.leftOut = "it has neither a backup schedule nor an earlier backup: add --all-volumes to include it"
-	}
-	return plan
 }

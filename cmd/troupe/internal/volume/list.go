@@ -170,7 +170,7 @@ func (v *volumes) volumeRows(ctx context.Context) (map[string]volumeRow, error) 
 		disk := rows[status.Node+"/"+status.Disk]
 		r := volumeRow{
 			Status: cmp.Or(status.Trouble, string(pv.Status.Phase)), Volume: pv.Name, Node: status.Node, Path: status.Path, Size: pv.Spec.Capacity.Storage().Value(), Used: disk.Used, Available: disk.Available,
-			BackedUp: status.BackedUp, CopyOn: status.Copy.Node, Copied: status.Copied, KeptUntil: volumepolicy.KeptUntil(pv.PersistentVolume, status),
+			BackedUp: status.LastBackupTime(v.knownRepositories(ctx)), CopyOn: status.Copy.Node, Copied: status.Copied, KeptUntil: volumepolicy.KeptUntil(pv.PersistentVolume, status),
 		}
 		r.Namespace, r.Claim, _ = strings.Cut(persistent.ClaimOf(pv.PersistentVolume), "/")
 		r.Warning = status.BackupWarning(v.knownRepositories(ctx))

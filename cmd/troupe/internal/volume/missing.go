@@ -123,7 +123,7 @@ func (v *volumes) restoreNewest(ctx context.Context, o managedVolume, r sdk.Rest
 	claim := o.Spec.ClaimRef
 	names := []string{r.Repository}
 	if r.Repository == "" {
-		names = []string{o.status.Repository()}
+		names = []string{o.status.NamedRepository()} // if it is empty, the SDK finds the repository
 		for _, b := range o.status.Backups {
 			names = append(names, b.Repository)
 		}
@@ -140,7 +140,7 @@ func (v *volumes) restoreNewest(ctx context.Context, o managedVolume, r sdk.Rest
 		last := backups.Items[len(backups.Items)-1] // the list is oldest first
 		if newest == nil || last.Moment.AsTime().After(newest.Moment.AsTime()) {
 			newest = last
-			r.Repository = name
+			r.Repository = backups.Repository
 			r.Backup = last.Id
 		}
 	}

@@ -42,7 +42,10 @@ func (v *volumes) newRepository() *cobra.Command {
 		Long: templates.LongDesc(`
 			Without arguments, list the backup repositories. With NAME and LOCATION, add or update one. A
 			location is a directory on this node, a directory on another node (NODE:PATH), or an S3 bucket.
-			PVCs that specify no repository use the one named default.
+
+			Each local PVC is then backed up daily, and the command lists those PVCs with their sizes. PVCs that
+			specify no repository use the one named default, or else the oldest writable one that
+			snapshots.repository does not name.
 
 			The list shows the size of the backups of the state and of this cluster's volumes, as of the daily
 			maintenance, which frees the space of expired backups.
@@ -157,6 +160,7 @@ func (v *volumes) setRepository(ctx context.Context, name, location string, o re
 	}
 	fmt.Fprintf(v.Out, "repository %s is at %s\n", name, location)
 	v.noteReadOnly(secret)
+	v.reportBackups(ctx, secret) // before the key, which scripts take from the end of the output
 	if isNew && o.keyFile == "" {
 		fmt.Fprintf(v.Out, "Keep its key outside the cluster; no backup can be read without it: %s\n", key)
 	}
