@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/agent/nodehealth"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/imagecatalog"
 	"github.com/troupe-sh/troupe/apiserver/reasons"
 	"github.com/troupe-sh/troupe/apiserver/reasons/view"
 	"github.com/troupe-sh/troupe/messages"
@@ -26,16 +28,17 @@ func (n *Node) diskUsageObserver() reasons.Observer {
 	dataDir := n.Settings.DataDir
 	data := &diskusage.Meter{Dir: dataDir, DataDir: dataDir, Runtime: n.Runtime.Containers}
 	volumes := &diskusage.Meter{Dir: disk.Dir(dataDir), DataDir: dataDir, Runtime: n.Runtime.Containers}
-	return observer(view.DiskUsageKey(n.Settings.Name), func(context.Context) ([]*messages.Reason, error) {
+	return observer(view.DiskUsageKey(n.Settings.Name), func(ctx context.Context) ([]*messages.Reason, error) {
 		space, err := diskOf(data.Dir)
 		if space.Reason() != nil {
-			return []*messages.Reason{explainDiskUsage(space, data.Consumers())}, nil
+			kept, _ := n.API.Images.KeptUnused(ctx) // the advice for images is correct without them
+			return []*messages.Reason{explainDiskUsage(space, data.Consumers(), kept)}, nil
 		}
 		space, _ = diskOf(volumes.Dir) // the directory need not exist
 		if space.Reason() == nil {
 			return nil, err
 		}
-		usage := explainDiskUsage(space, volumes.Consumers())
+		usage := explainDiskUsage(space, volumes.Consumers(), nil)
 		if len(usage.Notes) > 0 { // no notes means that the survey is still running
 			usage.Notes = slices.Insert(usage.Notes, 0, why.Of("its disk for volumes", why.Done("is nearly full")))
 		}
@@ -43,7 +46,7 @@ func (n *Node) diskUsageObserver() reasons.Observer {
 	})
 }
 
-func explainDiskUsage(space nodehealth.Disk, consumers []diskusage.Consumer) *messages.Reason {
+func explainDiskUsage(space nodehealth.Disk, consumers []diskusage.Consumer, keptImages []imagecatalog.Entry) *messages.Reason {
 	onlyLacksInodes := space.Free >= host.StorageLow(space.Size)
 	if onlyLacksInodes {
 		consumers = diskusage.ByInodes(consumers)
@@ -56,11 +59,29 @@ func explainDiskUsage(space nodehealth.Disk, consumers []diskusage.Consumer) *me
 			significant = c.Inodes >= int64(space.Inodes)/minShareDivisor
 			amount = fmt.Sprintf("%s and %s", why.Count(int(c.Inodes), "inode"), amount)
 		}
-		if significant {
-			usage.Notes = append(usage.Notes, explainDiskConsumer(c, amount))
+		if !significant {
+			continue
+		}
+		usage.Notes = append(usage.Notes, explainDiskConsumer(c, amount))
+		if c.Kind == diskusage.Images && len(keptImages) > 0 {
+			usage.Notes = append(usage.Notes, explainKeptImages(keptImages))
 		}
 	}
 	return usage
+}
+
+// explainKeptImages names the largest of the unused images that garbage collection keeps.
+func explainKeptImages(largestFirst []imagecatalog.Entry) *messages.Reason {
+	const maxNamed = 5
+	var names []string
+	for _, e := range largestFirst[:min(len(largestFirst), maxNamed)] {
+		names = append(names, fmt.Sprintf("%s (%s)", e.Name, why.Bytes(e.Size)))
+	}
+	list := strings.Join(names, ", ")
+	if more := len(largestFirst) - maxNamed; more > 0 {
+		list += fmt.Sprintf(` and %d more in "troupe image ls --cluster"`, more)
+	}
+	return why.Of("the newest pushed images", why.Done(`are kept although nothing uses them: %s; "troupe image rm IMAGE" deletes one from the cluster`, list))
 }
 
 func explainDiskConsumer(c diskusage.Consumer, amount string) *messages.Reason {

@@ -56,6 +56,11 @@ type Entry struct {
 	Loaded       int64         `json:"loaded"`          // Unix time
 	// Replaced marks an image whose tag was pushed again. It stays under its digest while it is in use.
 	Replaced bool `json:"replaced,omitempty"`
+	// ViaLoad marks an image that was loaded instead of pushed. An agent that drops the field only keeps more.
+	ViaLoad bool `json:"viaLoad,omitempty"`
+	// Collected marks a pushed image of which no node has a copy. The entry keeps pods from pulling a registry's
+	// image of that name.
+	Collected bool `json:"collected,omitempty"`
 }
 
 // Untagged returns the entry that keeps e's image after its tag has moved to another image.
@@ -75,12 +80,15 @@ func (e Entry) References() []string {
 	return []string{e.Name, e.Digested(), e.withDigest(e.Index)}
 }
 
-func (e Entry) withDigest(d digest.Digest) string {
+func (e Entry) withDigest(d digest.Digest) string { return e.repository() + "@" + d.String() }
+
+// repository returns the entry's name without its tag or digest.
+func (e Entry) repository() string {
 	repository, _, _ := strings.Cut(e.Name, "@")
 	if i := strings.LastIndex(repository, ":"); i > strings.LastIndex(repository, "/") { // a tag, not a registry's port
 		repository = repository[:i]
 	}
-	return repository + "@" + d.String()
+	return repository
 }
 
 // Matches reports whether a normalized image reference refers to e, by tag or by digest.
@@ -151,11 +159,11 @@ func (c Catalog) Fitting(entries []Entry) []Entry {
 	return entries[:firstExcess]
 }
 
-// Trimmed returns c without as many of its oldest expendable entries as it takes to satisfy
-// fits. If all of them are not enough, the result does not fit either.
+// Trimmed returns c without as many of its expendable entries as it takes to satisfy fits: first the collected
+// ones, and then the oldest. If all of them are not enough, the result does not fit either.
 func (c Catalog) Trimmed(fits func(Catalog) bool, expendable func(Entry) bool) Catalog {
 	oldest := c.Without(func(e Entry) bool { return !expendable(e) }).Images
-	slices.SortStableFunc(oldest, func(a, b Entry) int { return cmp.Compare(a.Loaded, b.Loaded) })
+	slices.SortStableFunc(oldest, compareDisplacement)
 	rank := make(map[Entry]int, len(oldest)) // 1 for the oldest; 0 for an entry that must stay
 	for i, e := range oldest {
 		rank[e] = i + 1

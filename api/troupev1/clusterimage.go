@@ -25,6 +25,8 @@ type ClusterImageSpec struct {
 	Size         int64         `json:"size" doc:"The size of the configuration and the layers in bytes."`
 	Loaded       int64         `json:"loaded" doc:"When the image was pushed or loaded, in seconds since the Unix epoch."`
 	Replaced     bool          `json:"replaced,omitempty" doc:"The image's tag was pushed again. The image stays under its digest while it is in use."`
+	ViaLoad      bool          `json:"viaLoad,omitempty" doc:"The image was loaded instead of pushed. Its name is released when no node has a copy."`
+	Collected    bool          `json:"collected,omitempty" doc:"No node has a copy any more. Pods cannot use the name until it is pushed again or removed."`
 }
 
 // DeepCopy implements [Spec].
@@ -54,5 +56,9 @@ func (s ClusterImageSpec) Validate(path *field.Path) (errs field.ErrorList) {
 // Columns implements [Spec].
 func (s ClusterImageSpec) Columns() []Column {
 	_, id, _ := strings.Cut(s.ID.String(), ":")
-	return []Column{{"Image", s.Name}, {"Architecture", s.Arch}, {"ID", fmt.Sprintf("%.12s", id)}, {"Size", fmt.Sprintf("%.1fMiB", float64(s.Size)/(1<<20))}}
+	size := fmt.Sprintf("%.1fMiB", float64(s.Size)/(1<<20))
+	if s.Collected {
+		size = "<collected>"
+	}
+	return []Column{{"Image", s.Name}, {"Architecture", s.Arch}, {"ID", fmt.Sprintf("%.12s", id)}, {"Size", size}}
 }

@@ -27,7 +27,11 @@ func (s *Service) Used() ([]imagecatalog.Entry, error) {
 	if len(catalog.Images) == 0 {
 		return nil, nil
 	}
-	return s.InUse(catalog.Images)
+	inUse, err := s.inUseFunc()
+	if err != nil {
+		return nil, err
+	}
+	return catalog.Without(func(e imagecatalog.Entry) bool { return !inUse(e) }).Images, nil
 }
 
 // Export writes images to dir, and returns those that are complete. The error names the others.
@@ -119,6 +123,7 @@ func (s *Service) Import(ctx context.Context, files fs.FS) (names []string, err 
 		if listed, ok := catalog.Get(e.Name, e.Arch); ok && listed.Manifest != e.Manifest {
 			e = e.Untagged()
 		}
+		// e keeps its time, so that it does not displace a newer image of its repository.
 		publish := func() error { return s.publishAndName(ctx, []imagecatalog.Entry{e}, administrator) }
 		if err := s.config.Store.ImportCopy(ctx, e, files, publish); err != nil {
 			return nil, fmt.Errorf("image %s: %w", e.Name, err)

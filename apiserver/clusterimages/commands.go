@@ -43,6 +43,7 @@ func (s *Service) Load(ctx context.Context, archive io.Reader) (images []contain
 	var publishErr error
 	if s.config.Server {
 		if publishErr = s.awaitCurrentReplica(ctx); publishErr == nil {
+			s.markAsLoaded(entries)
 			publishErr = s.publishAndMark(ctx, entries)
 		}
 		if publishErr == nil {
@@ -76,6 +77,20 @@ func (s *Service) Load(ctx context.Context, archive io.Reader) (images []contain
 		warning = fmt.Sprintf(`the image is available only on the worker node %s: use "troupe image push" on a server to make it available on every node`, s.config.Node)
 	}
 	return images, warning, nil
+}
+
+// markAsLoaded sets the entries' time and ViaLoad. A pushed image stays one if a load only repairs it.
+func (s *Service) markAsLoaded(entries []imagecatalog.Entry) {
+	setLoadTime(entries)
+	catalog, _ := s.readCatalog()
+	for i, e := range entries {
+		listed, _ := catalog.Get(e.Name, e.Arch)
+		if repairsPush := listed.ID == e.ID && !listed.ViaLoad; repairsPush {
+			entries[i].Loaded = listed.Loaded // it must not displace its repository's newest image
+		} else {
+			entries[i].ViaLoad = true
+		}
+	}
 }
 
 // Withdraw removes cluster images from the catalog, and reports whether there were any. Each node

@@ -1,6 +1,7 @@
 package clusterimages
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,12 +23,17 @@ const (
 	lagAttempts = 3
 )
 
+var errCollected = errors.New("garbage collection has deleted its last copy")
+
 // Fetch downloads and unpacks an image for a pod.
 func (s *Service) Fetch(ctx context.Context, e imagecatalog.Entry, p *container.Progress) (container.Image, error) {
 	err := s.download(ctx, e, func(groups []layers.Nodes, name func() error) error {
 		return s.config.Store.FetchCopy(ctx, e, groups, p, name)
 	})
 	if errors.Is(err, layers.ErrNoCopy) {
+		if e.Collected {
+			err = errCollected
+		}
 		err = fmt.Errorf(`%s is a cluster image, but %w: push it again with "troupe image push", or remove it with "troupe image rm" to use the registry`, e.Name, err)
 	}
 	if err != nil {
@@ -94,9 +100,9 @@ func (s *Service) peerGroups() []layers.Nodes {
 }
 
 // Protected returns the IDs of the images that garbage collection must keep. A server keeps the
-// pushed and loaded images that a workload refers to, and all of them while its replica may be
-// stale. A worker node keeps them unless a server confirms that it has a copy or that no workload
-// refers to them.
+// pushed and loaded images that are needed (see neededFunc), and all of them while its replica may be
+// stale. A worker node keeps them unless a server confirms that it has a copy or that they are not
+// needed.
 func (s *Service) Protected(ctx context.Context) (map[string]bool, error) {
 	copies, err := s.config.Store.Copies(ctx)
 	if err != nil || len(copies) == 0 {
@@ -127,18 +133,27 @@ func entriesOf(copies []imagecatalog.Copy) (entries []imagecatalog.Entry) {
 	return entries
 }
 
-// unusedFunc returns a function that reports whether no workload needs a copy: none refers to it, or
+// neededFunc returns a function that reports whether the cluster must keep an entry of c: a workload refers to it, or
+// it is the newest pushed image of its repository.
+func (s *Service) neededFunc(c imagecatalog.Catalog) (func(imagecatalog.Entry) bool, error) {
+	inUse, err := s.inUseFunc()
+	isNewest := c.Newest()
+	return func(e imagecatalog.Entry) bool { return isNewest(e) || inUse(e) }, err
+}
+
+// unusedFunc returns a function that reports whether a copy can be collected: its image is not needed, or
 // its name was pushed again.
 func (s *Service) unusedFunc() (func(imagecatalog.Entry) bool, error) {
 	catalog, _ := s.readCatalog()
+	isNewest := catalog.Newest()
 	inUse, err := s.inUseFunc()
 	return func(e imagecatalog.Entry) bool {
 		listed, ok := catalog.Get(e.Name, e.Arch)
 		if ok && listed.ID != e.ID {
 			return true
 		}
-		needed := inUse(e) || (ok && inUse(listed))
-		return !needed
+		neededAsListed := ok && (isNewest(listed) || inUse(listed))
+		return !neededAsListed && !inUse(e)
 	}, err
 }
 
@@ -163,11 +178,37 @@ func (s *Service) withoutExpendable(ctx context.Context, entries []imagecatalog.
 	return entries
 }
 
-// InUse returns those of the entries that a workload refers to.
-func (s *Service) InUse(entries []imagecatalog.Entry) ([]imagecatalog.Entry, error) {
+// Needed returns those of the entries that every server must store.
+func (s *Service) Needed(entries []imagecatalog.Entry) ([]imagecatalog.Entry, error) {
+	catalog, _ := s.readCatalog()
+	needed, err := s.neededFunc(catalog)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(slices.Clone(entries), func(e imagecatalog.Entry) bool { return !needed(e) }), nil
+}
+
+// KeptUnused returns the images that this node keeps only as the newest of their repositories, largest first.
+func (s *Service) KeptUnused(ctx context.Context) ([]imagecatalog.Entry, error) {
+	catalog, _ := s.readCatalog()
+	isNewest := catalog.Newest()
+	newest := catalog.Without(func(e imagecatalog.Entry) bool { return !isNewest(e) }).Images
+	if !s.config.Server || len(newest) == 0 {
+		return nil, nil
+	}
+	copies, err := s.config.Store.Copies(ctx, newest...)
+	if err != nil {
+		return nil, err
+	}
 	inUse, err := s.inUseFunc()
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(slices.Clone(entries), func(e imagecatalog.Entry) bool { return !inUse(e) }), nil
+	stored := imagecatalog.Catalog{}.With(entriesOf(copies)...)
+	kept := slices.DeleteFunc(newest, func(e imagecatalog.Entry) bool {
+		local, _ := stored.Get(e.Name, e.Arch)
+		return local.ID != e.ID || inUse(e)
+	})
+	slices.SortStableFunc(kept, func(a, b imagecatalog.Entry) int { return cmp.Compare(b.Size, a.Size) })
+	return kept, nil
 }

@@ -20,6 +20,7 @@ func migratedCluster(t *testing.T, n int) (*cluster, *node) {
 	c := newCluster(t, nil, "server")
 	for i := range n {
 		all = append(all, entry(fmt.Sprint("app:", i), "1"))
+		all[i].Loaded = int64(i)
 		c.nodes[0].copies = append(c.nodes[0].copies, imagecatalog.Copy{Entry: all[i], Mark: testMark})
 	}
 	c.catalog = imagecatalog.Catalog{ID: "id", CopyOf: "id"}.With(all...)

@@ -44,7 +44,8 @@ func (s *Service) requireServer() error {
 	return status.Errorf(codes.FailedPrecondition, "node %s is a worker node: run the command on a server, or with an administrator's kubeconfig", s.config.Node)
 }
 
-// ListClusterImages implements [messages.ImagesServer]. It lists the images that the user can push.
+// ListClusterImages implements [messages.ImagesServer]. It lists the images that the user can push. It omits collected
+// names, so that "troupe compose up" builds their images again.
 func (s *Service) ListClusterImages(ctx context.Context, _ *messages.ListClusterImages) (*messages.ClusterImageList, error) {
 	user := s.config.Permissions(ctx)
 	if err := cmp.Or(user.RequireSomePush(ctx), s.requireServer()); err != nil {
@@ -57,7 +58,7 @@ func (s *Service) ListClusterImages(ctx context.Context, _ *messages.ListCluster
 	catalog, _ := s.readCatalog()
 	list := &messages.ClusterImageList{Architectures: s.architectures()}
 	for _, e := range catalog.Images {
-		if !user.CanPush(e.Name) {
+		if e.Collected || !user.CanPush(e.Name) {
 			continue
 		}
 		m := toMessage(e)
@@ -130,6 +131,7 @@ func (s *Service) PushImage(stream pushStream) error {
 			// rollback.
 			s.keepReplaced(ctx, entries[i], by)
 		}
+		setLoadTime(entries)
 		return s.publishAndName(ctx, entries, by)
 	})
 	switch {
@@ -217,8 +219,8 @@ func (s *Service) finishPush(ctx context.Context, entries []imagecatalog.Entry) 
 	}
 	catalog, _ := s.readCatalog()
 	lacking := slices.DeleteFunc(s.architectures(), func(arch string) bool {
-		_, ok := catalog.Get(e.Name, arch)
-		return ok
+		listed, ok := catalog.Get(e.Name, arch)
+		return ok && !listed.Collected
 	})
 	for _, arch := range lacking {
 		pushed.Warnings = append(pushed.Warnings, fmt.Sprintf("%s nodes cannot run %s until you also push a linux/%[1]s image under that name", arch, e.Name))

@@ -21,7 +21,8 @@ func (s *Service) keepReplaced(ctx context.Context, next imagecatalog.Entry, by 
 	old, listed := catalog.Get(next.Name, next.Arch)
 	sameImage := old.Manifest == next.Manifest
 	untagged := strings.Contains(old.Name, "@")
-	if !s.config.Server || !listed || sameImage || untagged {
+	hasImage := listed && !old.Collected
+	if !s.config.Server || !hasImage || sameImage || untagged {
 		return
 	}
 	if err := s.keepIfUsed(ctx, old.Untagged(), by); err != nil {

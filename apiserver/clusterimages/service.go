@@ -286,13 +286,12 @@ func (s *Service) commit(ctx context.Context, changes []command.Change) error {
 	return result.Err
 }
 
-// publish adds entries to the catalog, sets their time, and returns the mark for their copies.
+// publish adds entries to the catalog, and returns the mark for their copies.
 func (s *Service) publish(ctx context.Context, entries []imagecatalog.Entry, by publisher) (mark string, err error) {
 	if by.restricted {
 		s.shareMu.Lock()
 		defer s.shareMu.Unlock()
 	}
-	setLoadTime(entries)
 	var dropped []imagecatalog.Entry
 	var refused error
 	err = s.updateCatalog(ctx, func(before imagecatalog.Catalog) (after imagecatalog.Catalog) {

@@ -41,7 +41,8 @@ func (p publisher) shareCheck(before imagecatalog.Catalog) func(imagecatalog.Cat
 }
 
 // withEntries adds entries to c. If c or the publisher's share is full, it drops the publisher's old entries that no
-// workload refers to. If the workloads cannot be read, nothing is dropped. With an error, it returns c.
+// workload refers to, except each repository's newest. If the workloads cannot be read, nothing is dropped. With an
+// error, it returns c.
 func (s *Service) withEntries(c imagecatalog.Catalog, entries []imagecatalog.Entry, by publisher) (imagecatalog.Catalog, error) {
 	withinShare := by.shareCheck(c)
 	fits := func(c imagecatalog.Catalog) bool { return c.Fits() && withinShare(c) }
@@ -49,11 +50,11 @@ func (s *Service) withEntries(c imagecatalog.Catalog, entries []imagecatalog.Ent
 	if fits(after) {
 		return after, nil
 	}
-	inUse, err := s.inUseFunc()
+	needed, err := s.neededFunc(after)
 	after = after.Trimmed(fits, func(e imagecatalog.Entry) bool {
 		usageKnown := err == nil
 		ownAndOld := time.Since(time.Unix(e.Loaded, 0)) > keptWhenFull && by.owns(e)
-		return usageKnown && ownAndOld && !inUse(e)
+		return usageKnown && ownAndOld && !needed(e)
 	})
 	switch {
 	case len(after.Images) > len(c.Images) && !after.Fits():

@@ -124,9 +124,9 @@ func (s *Service) confirmRemoved(ctx context.Context, copies []imagecatalog.Copy
 	return confirmed, errors.New("no server has confirmed the removal of the cluster image " + copies[0].Name)
 }
 
-// Expire removes those of the entries from the catalog of which no node has a copy, so that pods
-// pull these names from their registries again. It removes none unless every node has responded.
-// An entry that is in use stays: the registry's image of that name may be a third party's.
+// Expire applies [imagecatalog.Catalog.Expired] to those of the entries of which no node has a copy. It changes none
+// unless every node has responded. An entry that is in use stays: the registry's image of that name may be a third
+// party's.
 func (s *Service) Expire(ctx context.Context, entries []imagecatalog.Entry) error {
 	servers := s.config.Servers()
 	entries = absentFrom(ctx, servers, entries)
@@ -159,11 +159,9 @@ func (s *Service) Expire(ctx context.Context, entries []imagecatalog.Entry) erro
 	if len(entries) == 0 {
 		return nil
 	}
-	err = s.updateCatalog(ctx, func(c imagecatalog.Catalog) imagecatalog.Catalog {
-		return c.Without(func(e imagecatalog.Entry) bool { return slices.Contains(entries, e) }) // not one that was pushed since
-	})
+	err = s.updateCatalog(ctx, func(c imagecatalog.Catalog) imagecatalog.Catalog { return c.Expired(entries) })
 	if err == nil {
-		s.config.Log.Info("removed cluster images of which no node has a copy", "images", namesOf(entries))
+		s.config.Log.Info("no node has a copy of these cluster images any more", "images", namesOf(entries))
 	}
 	return err
 }

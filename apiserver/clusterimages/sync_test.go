@@ -66,7 +66,7 @@ func TestConversionIsVerifiedAndLogged(t *testing.T) {
 // Garbage collection must keep an image that a pod uses. Without quorum the server cannot tell, so it keeps all.
 func TestAServerProtectsWhatTheCurrentStateUses(t *testing.T) {
 	indexed := web
-	indexed.Index = digest.FromString("index")
+	indexed.Index, indexed.ViaLoad = digest.FromString("index"), true
 	for _, test := range []struct {
 		used           string
 		noQuorum, want bool
@@ -90,6 +90,8 @@ func TestAServerProtectsWhatTheCurrentStateUses(t *testing.T) {
 // worker's own list of other workers, which is empty, so it cannot query the worker.
 func TestAnEntryExpiresOnlyIfNoNodeHasACopy(t *testing.T) {
 	copies := []imagecatalog.Copy{{Entry: web}}
+	loaded := web
+	loaded.ViaLoad = true
 	for name, test := range map[string]struct {
 		prepare func(c *cluster)
 		kept    bool
@@ -106,9 +108,9 @@ func TestAnEntryExpiresOnlyIfNoNodeHasACopy(t *testing.T) {
 		"a push is in progress": {func(c *cluster) { _, _ = c.nodes[1].service.nameLocks.lock(t.Context(), web.Name) }, true},
 		"it was pushed again":   {func(c *cluster) { c.catalog.Images[0].Loaded++ }, true},
 	} {
-		c := newCluster(t, []imagecatalog.Entry{web}, "s1", "s2", "worker")
+		c := newCluster(t, []imagecatalog.Entry{loaded}, "s1", "s2", "worker")
 		test.prepare(c)
-		if err := c.nodes[0].service.Expire(t.Context(), []imagecatalog.Entry{web}); err != nil || c.lists(web) != test.kept {
+		if err := c.nodes[0].service.Expire(t.Context(), []imagecatalog.Entry{loaded}); err != nil || c.lists(web) != test.kept {
 			t.Errorf("%s: listed %t, error %v", name, c.lists(web), err)
 		}
 	}

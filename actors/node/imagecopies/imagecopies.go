@@ -1,6 +1,6 @@
 // Package imagecopies keeps the node's copies of cluster images in step with the catalog
 // (api/imagecatalog). Every node deletes its copy of an image that was removed. A server also
-// downloads each image, so that the image survives the loss of a node, and removes an image from
+// downloads each image, so that the image survives the loss of a node, and expires an image in
 // the catalog when no node has a copy and no workload uses it.
 //
 //	Supervisor  node: 5 restarts in 1m
@@ -34,9 +34,9 @@ type Port interface {
 	// Sync carries out the changes that plan returns. No name changes in between. If entries are
 	// given, only their copies are read again.
 	Sync(ctx context.Context, plan func(Inventory) Changes, only ...imagecatalog.Entry) (Inventory, error)
-	// InUse returns those of the entries that a workload refers to.
-	InUse(entries []imagecatalog.Entry) ([]imagecatalog.Entry, error)
-	// Expire removes the unused entries of which no node has a copy.
+	// Needed returns those of the entries that garbage collection keeps on a server.
+	Needed(entries []imagecatalog.Entry) ([]imagecatalog.Entry, error)
+	// Expire removes, or marks as collected, the unused entries of which no node has a copy.
 	Expire(ctx context.Context, entries []imagecatalog.Entry) error
 	// Replicate downloads an image from other nodes.
 	Replicate(ctx context.Context, e imagecatalog.Entry) error
@@ -141,7 +141,7 @@ func (a *copies) syncCopies(ctx actor.Context) {
 		// download: all of them, or none in a single-node cluster.
 		r := compare(v)
 		if len(r.missing) > 0 {
-			r.inUse, r.err = port.InUse(r.missing)
+			r.needed, r.err = port.Needed(r.missing)
 			r.disk, err = runtime.ImageDisk(c)
 			r.err = errors.Join(r.err, err)
 		}
@@ -175,7 +175,7 @@ func (a *copies) requestExpiry(ctx actor.Context, s scope) {
 	}
 }
 
-// expire removes the entries in toExpire of which no node has a copy. It runs beside the passes, so that an
+// expire expires the entries in toExpire of which no node has a copy. It runs beside the passes, so that an
 // unreachable node does not delay downloads.
 func (a *copies) expire(ctx actor.Context) {
 	port := a.config.Port
@@ -191,7 +191,7 @@ func (a *copies) expire(ctx actor.Context) {
 	}
 	step.Do(ctx, a.work, "expire cluster images", step.CancelAfter(5*time.Minute), expire, func(ctx actor.Context, err error) {
 		if err != nil {
-			a.config.Log.Warn("failed to remove cluster images of which no node has a copy", "error", err)
+			a.config.Log.Warn("failed to expire cluster images of which no node has a copy", "error", err)
 		}
 		a.expiry.Done(ctx, step.NoPoll)
 	})

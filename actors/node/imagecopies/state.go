@@ -83,6 +83,7 @@ func plan(inventory Inventory) (changes Changes) {
 		case ok && listed.ID == c.ID:
 			changes.Mark = append(changes.Mark, c)
 		case inventory.SingleNode:
+			c.ViaLoad = c.Mark == "" // an earlier catalog may have had it from a push
 			changes.Publish = append(changes.Publish, c.Entry)
 		}
 	}
@@ -109,7 +110,7 @@ func compare(inventory Inventory) (result synced) {
 	for _, e := range inventory.Catalog.Images {
 		if manifests[[2]string{e.Name, e.Arch}] == e.Manifest {
 			result.stored = append(result.stored, e)
-		} else {
+		} else if !e.Collected {
 			result.absent = append(result.absent, e)
 		}
 	}
@@ -125,7 +126,7 @@ type synced struct {
 	stored  []imagecatalog.Entry // the node has a current copy
 	absent  []imagecatalog.Entry // the node should have a copy, but has none or an outdated one
 	missing []imagecatalog.Entry // of absent: those that another node may have
-	inUse   []imagecatalog.Entry // of missing
+	needed  []imagecatalog.Entry // of missing
 	disk    container.Disk
 	err     error
 }
@@ -154,7 +155,7 @@ func newState() state {
 
 // schedule returns the downloads to start, and the delay until the next pass; 0 if none is needed.
 //
-// An image is spare unless it is in use, or recent and not yet stored. Garbage collection deletes
+// An image is spare unless it is needed, or recent and not yet stored. Garbage collection deletes
 // spare images until the disk is lowPercent full, so they are downloaded only if they fit below that.
 func (s *state) schedule(pass synced, lowPercent int, now time.Time) (start []imagecatalog.Entry, next time.Duration) {
 	nextPassWithin := func(after time.Duration) {
@@ -162,7 +163,7 @@ func (s *state) schedule(pass synced, lowPercent int, now time.Time) (start []im
 			next = after
 		}
 	}
-	missing, inUse := sets.New(pass.missing...), sets.New(pass.inUse...)
+	missing, needed := sets.New(pass.missing...), sets.New(pass.needed...)
 	if pass.err != nil {
 		s.syncFailed = s.syncFailed.next(now)
 		nextPassWithin(s.syncFailed.delay)
@@ -175,14 +176,14 @@ func (s *state) schedule(pass synced, lowPercent int, now time.Time) (start []im
 		s.everStored[e] = true
 		nextPassWithin(retryMax) // garbage collection may delete it, and a workload may then refer to it
 	}
-	// In a single-node cluster, an absent image cannot be downloaded. The actor instead expires its entry, which
-	// means removing it from the catalog, but only once the image is unused.
+	// In a single-node cluster, an absent image cannot be downloaded. The actor instead expires its entry,
+	// but only once the image is unused.
 	if len(pass.absent) > len(pass.missing) {
 		nextPassWithin(recheckInterval) // in case the entries cannot be expired now
 	}
 	for _, e := range pass.missing {
 		old := now.Sub(time.Unix(e.Loaded, 0)) > newImagePeriod
-		spare := !inUse.Has(e) && (s.everStored[e] || old)
+		spare := !needed.Has(e) && (s.everStored[e] || old)
 		freeAfterDownload := pass.disk.Free - e.Size
 		exceedsLowPercent := freeAfterDownload*100 < pass.disk.Size*int64(100-lowPercent)
 		switch wait := s.failed[e].until.Sub(now); {

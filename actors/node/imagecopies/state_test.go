@@ -44,8 +44,10 @@ func TestPlan(t *testing.T) {
 		"the catalog was deleted":            {unlisted, "a/1", "", "", "publish"},
 	} {
 		held := imagecatalog.Copy{Entry: c.entry, Mark: c.copyMark}
+		published := c.entry
+		published.ViaLoad = c.copyMark == ""
 		changes := map[string]Changes{
-			"remove": {Remove: []imagecatalog.Copy{held}}, "mark": {Mark: []imagecatalog.Copy{held}}, "publish": {Publish: []imagecatalog.Entry{c.entry}},
+			"remove": {Remove: []imagecatalog.Copy{held}}, "mark": {Mark: []imagecatalog.Copy{held}}, "publish": {Publish: []imagecatalog.Entry{published}},
 		}
 		for single, want := range map[bool]string{false: c.cluster, true: c.singleNode} {
 			got := plan(Inventory{Catalog: imagecatalog.Catalog{}.With(listed), Mark: c.mark, Copies: []imagecatalog.Copy{held}, SingleNode: single})
@@ -62,7 +64,7 @@ func TestASingleNodePublishesOnlyWhatFits(t *testing.T) {
 		v.Copies = append(v.Copies, imagecatalog.Copy{Entry: entry(fmt.Sprintf("app:%d", i), "1", time.Duration(-i)*time.Second)})
 	}
 	published := plan(v).Publish
-	if len(published) != imagecatalog.MaxEntries || slices.Contains(published, v.Copies[1].Entry) {
+	if len(published) != imagecatalog.MaxEntries || published[len(published)-1].Name != "app:2" {
 		t.Fatalf("published %d images, want the newest %d", len(published), imagecatalog.MaxEntries)
 	}
 	v.Catalog = v.Catalog.With(published...)
@@ -73,7 +75,9 @@ func TestASingleNodePublishesOnlyWhatFits(t *testing.T) {
 
 func TestOnlyServersMissImages(t *testing.T) {
 	stored, older, newer := entry("a", "1", 0), entry("b", "1", time.Hour), entry("c", "2", 0)
-	v := Inventory{Catalog: imagecatalog.Catalog{}.With(stored, older, newer), Copies: []imagecatalog.Copy{{Entry: stored}, {Entry: entry("c", "1", 0)}}}
+	collected := entry("d", "1", 0)
+	collected.Collected = true
+	v := Inventory{Catalog: imagecatalog.Catalog{}.With(stored, older, newer, collected), Copies: []imagecatalog.Copy{{Entry: stored}, {Entry: entry("c", "1", 0)}}}
 	if got := compare(v).missing; got != nil {
 		t.Errorf("a worker node misses %v", got)
 	}
@@ -92,7 +96,7 @@ func TestOnlyServersMissImages(t *testing.T) {
 // image is downloaded at a time.
 func TestSpareImagesWaitForFreeSpace(t *testing.T) {
 	fresh, used, spare, another := entry("a", "1", 0), entry("b", "1", time.Hour), entry("c", "1", time.Hour), entry("d", "1", time.Hour)
-	r := synced{missing: []imagecatalog.Entry{fresh, spare, another, used}, inUse: []imagecatalog.Entry{used}, disk: container.Disk{Size: 1000, Free: 205}}
+	r := synced{missing: []imagecatalog.Entry{fresh, spare, another, used}, needed: []imagecatalog.Entry{used}, disk: container.Disk{Size: 1000, Free: 205}}
 	s := newState()
 	if start, next := s.schedule(r, 80, now); !slices.Equal(start, []imagecatalog.Entry{fresh, used}) || next != recheckInterval {
 		t.Errorf("on a nearly full disk: started %v, next pass after %s", start, next)
@@ -110,14 +114,14 @@ func TestACollectedImageIsNotDownloadedAgainUntilItIsUsed(t *testing.T) {
 	if start, _ := s.schedule(synced{missing: all, disk: full}, 80, now); len(start) != 0 {
 		t.Errorf("unused: started %v, want none", start)
 	}
-	if start, _ := s.schedule(synced{missing: all, inUse: all, disk: full}, 80, now); len(start) != 1 {
+	if start, _ := s.schedule(synced{missing: all, needed: all, disk: full}, 80, now); len(start) != 1 {
 		t.Errorf("in use: started %v, want 1", start)
 	}
 }
 
 func TestFailedDownloadsBackOff(t *testing.T) {
 	e := entry("a", "1", 0)
-	r := synced{missing: []imagecatalog.Entry{e}, inUse: []imagecatalog.Entry{e}}
+	r := synced{missing: []imagecatalog.Entry{e}, needed: []imagecatalog.Entry{e}}
 	s, at := newState(), now
 	for attempt := range 10 {
 		if start, _ := s.schedule(r, 80, at); len(start) != 1 {

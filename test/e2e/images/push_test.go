@@ -13,6 +13,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -193,8 +194,19 @@ func TestClusterImages(t *testing.T) {
 		expectVersion(t, first, "foreign", "2")
 	})
 
-	step("garbage collection keeps the last copy for a workload without pods", func(t *testing.T, first, second, worker *lab.Host) {
+	step("garbage collection keeps the newest pushed image, and the last copy for a workload without pods", func(t *testing.T, first, second, worker *lab.Host) {
 		first.Troupe("image", "push", versionArchive(t, "collected:1", "1", runtime.GOARCH))
+		pushed := time.Now().Unix()
+		first.Troupe("image", "load", versionArchive(t, "loaded:1", "5", runtime.GOARCH))
+		lab.Eventually(t, e2e.Timeout, "a further push counts as newer", func() error {
+			if time.Now().Unix() == pushed {
+				return errors.New("it is still the same second")
+			}
+			return nil
+		})
+		for _, name := range []string{"collected:2", "other:2"} {
+			first.Troupe("image", "push", versionArchive(t, name, "6", runtime.GOARCH))
+		}
 		first.Troupe("create", "deployment", "idle", "--image", "web", "--replicas", "0")
 		for _, server := range []*lab.Host{first, second} {
 			server.Troupe("image", "rm", "web", "--node", server.Name)
@@ -222,8 +234,10 @@ func TestClusterImages(t *testing.T) {
 		collect(second, "other:1")
 		collect(first, "collected:1")
 		collect(second, "collected:1")
-		contains(t, first.Troupe("image", "ls"), "library/web:latest")
-		contains(t, second.Troupe("image", "ls"), "library/web:latest")
+		collect(first, "loaded:1")
+		collect(second, "loaded:1")
+		contains(t, first.Troupe("image", "ls"), "library/web:latest", "library/collected:2")
+		contains(t, second.Troupe("image", "ls"), "library/web:latest", "library/collected:2")
 	})
 
 	step("a pod reports that no reachable node has its image", func(t *testing.T, first, second, worker *lab.Host) { // mainframe is unreachable
@@ -241,16 +255,19 @@ func TestClusterImages(t *testing.T) {
 		expectVersion(t, first, "lost", "3")
 	})
 
-	step("a name is released when every node reports that it has no copy", func(t *testing.T, first, second, worker *lab.Host) {
+	step("only a loaded name is released when every node reports that it has no copy", func(t *testing.T, first, second, worker *lab.Host) {
 		contains(t, first.Troupe("image", "ls", "--cluster"), "collected:1")
 		first.Troupe("delete", "node", "mainframe")
 		lab.Eventually(t, e2e.Timeout, "the name is no longer listed", func() error {
 			first.Troupe("annotate", "namespace", "kube-system", "--overwrite", "test="+rand.Text()) // starts a check
-			if out := first.Troupe("image", "ls", "--cluster"); strings.Contains(out, "collected:1") {
+			if out := first.Troupe("image", "ls", "--cluster"); strings.Contains(out, "collected:1") || strings.Contains(out, "loaded:1") {
 				return errors.New(out)
 			}
 			return nil
 		})
+		if out := first.Troupe("get", "clusterimages"); !strings.Contains(out, "<collected>") || strings.Contains(out, "loaded:1") {
+			t.Errorf("want a record of collected:1, and none of loaded:1:\n%s", out)
+		}
 		configure("{highPercent: 100}")
 		for _, h := range []*lab.Host{first, second, worker} {
 			if err := unix.Kill(h.PID(), unix.SIGHUP); err != nil {
