@@ -61,6 +61,8 @@ func (w *worker) Receive(ctx actor.Context) {
 		w.apply(ctx, w.state.pullStarted(m, w.work.Now()))
 	case pod.Health:
 		w.apply(ctx, w.state.probeResult(m, w.work.Now()))
+	case pod.Relieve:
+		w.apply(ctx, w.state.relieve(m, w.work.Now()))
 	case pod.ImageFound:
 		w.apply(ctx, w.state.imageFound(m, w.work.Now()))
 	case container.Event:

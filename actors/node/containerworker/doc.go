@@ -2,7 +2,7 @@
 // restarts with back-off, and termination.
 //
 //	Supervisor  its pod worker: 5 restarts in 10m
-//	Accepts     pod.Run pod.Revise pod.Enter pod.Leave pod.Stop pod.Seen pod.Health pod.ImagePulling pod.ImageFound container.Event
+//	Accepts     pod.Run pod.Revise pod.Enter pod.Leave pod.Stop pod.Seen pod.Health pod.Relieve pod.ImagePulling pod.ImageFound container.Event
 //	Emits       pod.Hello pod.ContainerReport pod.Note to its parent; pod.FindImage to images
 //	On restart  its parent sends pod.Run with the runtime's current state and the checkpoint; an interrupted hook runs again
 //
@@ -64,6 +64,7 @@
 //	goal                cause                                               after the exit
 //	keepRunning         none: the container exited by itself                the restart policy and rules decide
 //	stopUnhealthy       a failed liveness or startup probe (probe.go)       it restarts, unless its policy is Never
+//	                    or pressure on the node (pressure.go)
 //	                    a failed postStart hook (hooks.go)                  the restart policy and rules decide
 //	restartWithNewSpec  a new image (revise.go), a resize that requires     it restarts without a back-off
 //	                    a restart (resize.go), a user's request

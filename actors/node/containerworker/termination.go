@@ -25,7 +25,7 @@ type goal uint8
 
 const (
 	keepRunning        goal = iota // run according to the restart policy
-	stopUnhealthy                  // stop because a probe or hook failed, then apply the restart policy
+	stopUnhealthy                  // stop because a probe or hook failed or the node is under pressure, then apply the restart policy
 	restartWithNewSpec             // stop, then restart with the changed spec
 	leaveSandbox                   // stop, then restart in a new sandbox
 	stopPermanently                // stop permanently
@@ -60,6 +60,7 @@ type termination struct {
 	epoch          uint64                        // incremented when killAt changes, to invalidate timers
 	armedEpoch     uint64                        // the epoch whose timer is set
 	hookFailure    *corev1.ContainerStateWaiting // set if a failed postStart hook is the cause
+	lackedResource corev1.ResourceName           // set if pressure on the node is the cause
 	requestedAt    time.Time                     // when the stop began, if a requested restart is the cause
 	killed         bool                          // SIGKILL was sent
 	survivedKills  int                           // inspections that found the container running after SIGKILL

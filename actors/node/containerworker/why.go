@@ -133,6 +133,10 @@ func (s *state) backOffReason() *messages.Reason {
 	if stop.hookFailure != nil {
 		why.Append(r, ": it was killed because %s", describeHookFailure(stop.hookFailure))
 	}
+	if stop.lackedResource != "" {
+		why.Append(r, ": it was stopped because the node was low on %s", string(stop.lackedResource))
+		return why.As(catalog.Evicted, r)
+	}
 	// The checkpoint identifies the failed probe only by the Killing event's message.
 	return why.As(cmp.Or(probetext.StopCause(stop.message), why.ExitVariant(t)), r)
 }

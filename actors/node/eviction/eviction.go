@@ -2,13 +2,15 @@
 // one pod at a time, and spares pods that use too little to relieve the pressure. Under disk pressure,
 // unused images are removed before any pod is evicted.
 //
+// For memory or PIDs, a pod whose containers keep their files is restarted in place instead.
+//
 // A pod that exceeds its own ephemeral storage limit is evicted even if the node has no pressure.
 //
 // See https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/.
 //
 //	Supervisor  node: 5 restarts in 1m
 //	Accepts     pod.ImagesCollected *command.Committed writer.Retry
-//	Emits       pod.CollectImages to images, *command.Commit to the registry, pod.Note to pods
+//	Emits       pod.CollectImages to images, *command.Commit to the registry, pod.Note pod.Relieve to pods
 //	On restart  measures again
 package eviction
 
@@ -161,19 +163,30 @@ func (e *eviction) measure(ctx actor.Context, what corev1.ResourceName, pods []*
 	})
 }
 
-// evict evicts the pods that a measurement calls for, if any.
+// evict evicts or restarts the pods that a measurement calls for, if any.
 func (e *eviction) evict(ctx actor.Context, m measured) {
 	if e.writer.Busy() {
 		return // a later check measures again
 	}
 	var changes []command.Change
-	for _, p := range e.state.selectVictims(m, e.pods(), e.work.Now()) {
+	for _, v := range e.state.selectVictims(m, e.pods(), e.work.Now()) {
+		if v.restartMessage != "" {
+			e.restart(ctx, v, m.resource)
+			continue
+		}
+		p := v.Pod
 		e.config.Log.Warn("evicting pod", slog.String("namespace", p.Namespace), slog.String("pod", p.Name), slog.String("why", p.Status.Message))
 		changes = append(changes, command.Change{Op: command.Status, Key: api.KeyOf(p), UID: p.UID, Object: p})
 	}
 	if len(changes) > 0 {
 		e.writer.Commit(ctx, changes...)
 	}
+}
+
+func (e *eviction) restart(ctx actor.Context, v victim, what corev1.ResourceName) {
+	e.config.Log.Warn("restarting pod", slog.String("namespace", v.Namespace), slog.String("pod", v.Name), slog.String("why", v.restartMessage))
+	ctx.Send(e.config.Pods(), pod.Relieve{UID: v.UID, Resource: what})
+	ctx.Send(e.config.Pods(), pod.Note{Type: corev1.EventTypeWarning, Reason: reasonRestarted, Message: v.restartMessage, Pod: v.Pod, At: e.work.Now()})
 }
 
 func (e *eviction) committed(ctx actor.Context, c *command.Committed) {
@@ -190,12 +203,12 @@ func (e *eviction) committed(ctx actor.Context, c *command.Committed) {
 			e.config.Log.Warn("failed to evict pod", slog.Any("error", err)) // the next check retries
 			continue
 		}
-		victim := change.Object.(*corev1.Pod)
+		p := change.Object.(*corev1.Pod)
 		if e.config.Evicted != nil {
-			e.config.Evicted(victim)
+			e.config.Evicted(p)
 		}
 		ctx.Send(e.config.Pods(), pod.Note{
-			Type: corev1.EventTypeWarning, Reason: api.ReasonEvicted, Message: victim.Status.Message, Pod: victim, At: e.work.Now(),
+			Type: corev1.EventTypeWarning, Reason: api.ReasonEvicted, Message: p.Status.Message, Pod: p, At: e.work.Now(),
 		})
 	}
 }

@@ -30,6 +30,8 @@ const (
 	// added, because the node is measured before the pods.
 	releaseTimeout = 30 * time.Second
 	settleDelay    = time.Second
+	// restartTimeout replaces releaseTimeout for a restarted pod, whose usage does not end.
+	restartTimeout = pod.MinGrace + time.Second
 )
 
 // The monitored resources.
@@ -52,7 +54,7 @@ type supply struct {
 	measuring       bool
 	measuredAt      time.Time // when the last measurement began
 	lastVictim      types.UID // the last victim
-	evictedAt       time.Time // when it was evicted
+	releaseBy       time.Time // when the wait for it ends
 	victimSeenAt    time.Time // when it was last seen using the resource
 }
 
@@ -143,9 +145,14 @@ func (s *state) podsToMeasure(what corev1.ResourceName, pods []*corev1.Pod, now 
 
 func isActive(p *corev1.Pod) bool { return p.DeletionTimestamp == nil && !api.Ended(p.Status.Phase) }
 
-// selectVictims returns the pods to evict, with their final status: all that exceed their own limits, or else one
-// to relieve node pressure.
-func (s *state) selectVictims(m measured, pods []*corev1.Pod, now time.Time) (victims []*corev1.Pod) {
+// victim is a pod to evict, with its final status, or a pod to restart in place.
+type victim struct {
+	*corev1.Pod
+	restartMessage string // empty for an eviction
+}
+
+// selectVictims returns all pods that exceed their own limits, or else one to relieve node pressure.
+func (s *state) selectVictims(m measured, pods []*corev1.Pod, now time.Time) (victims []victim) {
 	what, used := m.resource, m.used
 	supply := s.supplies[what]
 	if isOnDisk(what) && m.allPods {
@@ -155,51 +162,56 @@ func (s *state) selectVictims(m measured, pods []*corev1.Pod, now time.Time) (vi
 	if what == disk {
 		for _, p := range pods {
 			if why := exceededLimit(p, used[p.UID]); why != "" {
-				victims = append(victims, evicted(p, why, now))
+				victims = append(victims, victim{Pod: evicted(p, why, now)})
 			}
 		}
 	}
 	if len(victims) > 0 || !m.allPods || !s.needsEviction(what, now) {
 		return victims
 	}
-	p := supply.choose(m, supply.candidates(m, pods), now)
+	p := supply.choose(m, m.withoutStopped(supply.candidates(m, pods)), now)
 	if p == nil {
 		return nil
 	}
 	supply.reclaiming = isOnDisk(what)
 	supply.lastVictim = p.UID
-	supply.evictedAt = now
 	supply.victimSeenAt = now
-	p = evicted(p, supply.evictionMessage(what, p, used[p.UID]), now)
+	message := supply.evictionMessage(what, p, used[p.UID])
+	if restartsInPlace(what, p, used[p.UID]) {
+		supply.releaseBy = now.Add(restartTimeout)
+		return []victim{{Pod: p, restartMessage: message + "The pod's containers are restarted, and keep their files."}}
+	}
+	supply.releaseBy = now.Add(releaseTimeout)
+	p = evicted(p, message, now)
 	p.Status.Conditions = append(p.Status.Conditions, corev1.PodCondition{ // for a Job's podFailurePolicy
 		Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonTerminationByKubelet,
 		Message: p.Status.Message, LastTransitionTime: metav1.NewTime(now.Truncate(time.Second)),
 	})
-	return []*corev1.Pod{p}
+	return []victim{{Pod: p}}
 }
 
 // choose picks a victim in kubelet's order: pods above their requests first, then by priority, then by the excess.
 // System-critical pods come last. It returns nil while the last victim is still releasing resources.
 func (s *supply) choose(m measured, pods []*corev1.Pod, now time.Time) *corev1.Pod {
 	what, used := m.resource, m.used
-	if used[s.lastVictim].total > s.minUsage(m) && now.Sub(s.evictedAt) < releaseTimeout {
+	if used[s.lastVictim].total > s.minUsage(m) && now.Before(s.releaseBy) {
 		s.victimSeenAt = now
 	}
 	if now.Sub(s.victimSeenAt) < settleDelay {
 		return nil
 	}
-	var victim *corev1.Pod
+	var chosen *corev1.Pod
 	var lowest []int64
 	for _, p := range pods {
 		excess := used[p.UID].total - fit.Of(p).Requests[what]
 		priority := int64(scheduling.PodPriority(p))
 		// Ranks are compared element by element, and the lowest is evicted.
 		rank := []int64{boolRank(priority >= systemPriority), boolRank(excess <= 0), priority, -excess}
-		if victim == nil || slices.Compare(rank, lowest) < 0 {
-			victim, lowest = p, rank
+		if chosen == nil || slices.Compare(rank, lowest) < 0 {
+			chosen, lowest = p, rank
 		}
 	}
-	return victim
+	return chosen
 }
 
 // boolRank orders false before true.

@@ -4,8 +4,8 @@
 // of priority.
 //
 //	Supervisor  node: 5 restarts in 1m
-//	Accepts     *command.Synced *command.Committed writer.Retry container.Event pod.Hello pod.Report pod.Note pod.Ended pod.VolumesOf pod.Unmounted shutdown.Request shutdown.PodStopped shutdown.VolumesAwaited supervise.Suspended
-//	Emits       *command.Sync *command.Commit to the registry; pod.Volumes pod.Unmount shutdown.AwaitVolumes to volumes; to its children pod.Keep pod.Desired pod.Look pod.Written container.Event shutdown.StopPod; shutdown.Progress to the requester
+//	Accepts     *command.Synced *command.Committed writer.Retry container.Event pod.Hello pod.Report pod.Note pod.Relieve pod.Ended pod.VolumesOf pod.Unmounted shutdown.Request shutdown.PodStopped shutdown.VolumesAwaited supervise.Suspended
+//	Emits       *command.Sync *command.Commit to the registry; pod.Volumes pod.Unmount shutdown.AwaitVolumes to volumes; to its children pod.Keep pod.Desired pod.Look pod.Written pod.Relieve container.Event shutdown.StopPod; shutdown.Progress to the requester
 //	On restart  its children stop; it waits for its earlier writes to settle, unless there is no leader, and reads the feed and the runtime again; its new children adopt the running containers
 package pods
 
@@ -93,6 +93,10 @@ func (w *workers) Receive(ctx actor.Context) {
 		w.reported(ctx, m)
 	case pod.Note:
 		w.recordEvent(ctx, m)
+	case pod.Relieve:
+		if e := w.entries[m.UID]; e != nil && e.listening() {
+			w.children.Send(ctx, m.UID, m)
+		}
 	case pod.Ended:
 		w.cleanedUp(ctx, m.UID)
 	case pod.VolumesOf:

@@ -2,8 +2,8 @@
 // termination. It supervises one container worker per container and one actor per probe.
 //
 //	Supervisor  node/pods: 5 restarts in 10m
-//	Accepts     shutdown.StopPod shutdown.Unmounted pod.Keep pod.Desired pod.Look pod.Written pod.Hello pod.ContainerReport pod.Health pod.Note pod.Mounted pod.Unmounted pod.Withdrawn ingress.Drained pod.Isolated container.Event
-//	Emits       shutdown.PodStopped pod.Hello pod.Report pod.Note pod.Ended to its parent; pod.Mount pod.Unmount shutdown.Unmount to volumes; pod.Withdraw to proxy; ingress.Drain to ingress; pod.Isolate pod.Release to policies; to its children pod.Run pod.Revise pod.Enter pod.Leave pod.Stop pod.Seen pod.Health container.Event, and to probes pod.Examine pod.Rest
+//	Accepts     shutdown.StopPod shutdown.Unmounted pod.Keep pod.Desired pod.Look pod.Written pod.Hello pod.ContainerReport pod.Health pod.Relieve pod.Note pod.Mounted pod.Unmounted pod.Withdrawn ingress.Drained pod.Isolated container.Event
+//	Emits       shutdown.PodStopped pod.Hello pod.Report pod.Note pod.Ended to its parent; pod.Mount pod.Unmount shutdown.Unmount to volumes; pod.Withdraw to proxy; ingress.Drain to ingress; pod.Isolate pod.Release to policies; to its children pod.Run pod.Revise pod.Enter pod.Leave pod.Stop pod.Seen pod.Health pod.Relieve container.Event, and to probes pod.Examine pod.Rest
 //	On restart  its children stop; its parent sends pod.Keep with the runtime's current state, which it adopts
 package podworker
 
@@ -69,6 +69,8 @@ func (w *worker) Receive(ctx actor.Context) {
 		w.apply(ctx, w.state.containerReported(w.senderName(ctx), m, w.work.Now()))
 	case pod.Health:
 		w.apply(ctx, w.state.forwardProbeResult(w.senderName(ctx), m))
+	case pod.Relieve:
+		w.apply(ctx, w.state.relieve(m))
 	case pod.Note:
 		ctx.Send(ctx.Parent(), m)
 	case pod.Mounted:
