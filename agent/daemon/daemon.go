@@ -43,6 +43,9 @@ func Run(signaled context.Context, s *settings.Settings, systemd *servicemanager
 // RunWithAbort is like [Run], and calls abort when an actor hangs. abort should end the process, because that
 // actor can block the orderly exit that follows.
 func RunWithAbort(signaled context.Context, s *settings.Settings, systemd *servicemanager.Systemd, hangups <-chan os.Signal, abort func()) error {
+	if err := s.Dirs().CheckVanished(); err != nil && s.Restore.File == "" { // a restore replaces the lost state
+		return lifecycle.RefusedError{Err: err}
+	}
 	level := &slog.LevelVar{}
 	level.Set(s.Level)
 	log := logging.New(s.Name, s.Dirs().Log(), level)
@@ -165,6 +168,9 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	defer containers.Close()
 	if err != nil {
 		return err
+	}
+	if err := s.Dirs().RecordOnHost(); err != nil {
+		log.Warn("cannot record the data directory on the host, so a start without that directory would create an empty node", "error", err)
 	}
 	manager.UseKeeper(containers.Keeper) // the keeper process collects container logs and outlives the agent
 	defer tree.Start(append(containers.Services(), state.CacheService())...)()

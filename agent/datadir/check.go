@@ -38,6 +38,9 @@ func Check(dirs agentdirs.Dirs) agentdirs.DataCheck {
 }
 
 func verify(dirs agentdirs.Dirs) (check agentdirs.DataCheck, err error) {
+	if err := dirs.CheckVanished(); err != nil {
+		return check, err
+	}
 	d, err := Read(dirs, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return check, err

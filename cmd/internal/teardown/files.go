@@ -33,6 +33,9 @@ func (r *removal) removeDataDir(context.Context) error { return r.removeData() }
 // removeData removes the data directory. If that is a mount point, it is emptied and stays
 // mounted, because unmounting it would leave the state and the keys on its disk.
 func (a *Agent) removeData() error {
+	if err := a.Dirs.RemoveHostRecord(); err != nil {
+		return err
+	}
 	mounts, err := mountinfo.GetMounts(mountinfo.SingleEntryFilter(a.Dirs.Data))
 	if err != nil {
 		return err

@@ -63,6 +63,9 @@ func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 			if err == nil && purge {
 				err = f.checkPurgeTarget()
 			}
+			if err == nil && purge {
+				err = d.agent.IncludeVanished()
+			}
 			if err == nil {
 				err = d.applyVolumeFlags(volumes, purge)
 			}
