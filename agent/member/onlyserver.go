@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/api/deletednode"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/cluster/journal"
 )
@@ -48,6 +49,23 @@ func (f memberFeed) Pods() ([]*corev1.Pod, uint64, error) {
 	return f.Feed.Pods()
 }
 
+// lastVersion returns the deleted Node name as it was at its deletion, or nil if that is unknown. before is a state
+// from before the deletion, and now one from after it.
+func lastVersion(name string, before, now *journal.State) *corev1.Node {
+	last := journal.GetOrSkip[*corev1.Node](before, "", name)
+	key := journal.Key[*corev1.Node]("", name)
+	changes, _ := now.Since(before.Seq(), key.Resource) // if they have been compacted, the earlier version must do
+	for _, c := range changes {
+		if c.New != nil || c.Old.Key != key {
+			continue
+		}
+		if deleted, err := journal.Decode[*corev1.Node](c.Old); err == nil {
+			last = deleted
+		}
+	}
+	return last
+}
+
 // restoreNode creates the missing Node of the only server. deleted is the last version that was seen, or nil.
 func (c *Cluster) restoreNode(ctx context.Context, deleted *corev1.Node) {
 	select {
@@ -57,12 +75,13 @@ func (c *Cluster) restoreNode(ctx context.Context, deleted *corev1.Node) {
 	}
 	node := c.settings.NewNode()
 	node.Annotations = c.Annotations()
+	deletednode.KeepPlacement(node, deleted)
 	keepPodCIDRs(node, deleted, journal.ListOrSkip[*corev1.Node](c.Hub(), ""))
 	switch err := c.joinServer.Enrol(ctx, node); {
 	case err != nil && ctx.Err() == nil:
 		c.log.Warn("cannot create the Node of the only server; trying again", "error", err)
 	case err == nil && deleted != nil:
-		c.log.Warn("the Node of the only server was deleted, and has been created again without the labels, taints and annotations that were added to it")
+		c.log.Warn("the Node of the only server was deleted, and has been created again with its labels and taints, but without the annotations that were added to it")
 	}
 }
 

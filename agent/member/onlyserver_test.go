@@ -46,3 +46,19 @@ func TestARestoredNodeKeepsItsSubnetIfThatIsFree(t *testing.T) {
 		}
 	}
 }
+
+// The Node is checked once a second, so it can be changed and deleted between two checks.
+func TestADeletedNodeIsRestoredFromItsLastVersion(t *testing.T) {
+	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "s1"}}
+	apply := func(s *journal.State, value []byte) *journal.State {
+		return must.Get(s.Apply(1, journal.Entry{
+			Epoch: journal.Epoch{Incarnation: 1, Term: 1}, Base: s.Seq(), Changes: []journal.Change{{Key: api.KeyOf(node), Value: value}},
+		}))(t)
+	}
+	checked := apply(journal.NewState(api.Decode), must.Get(api.Encode(node))(t))
+	node.Labels = map[string]string{"disk": "ssd"}
+	labelled := apply(checked, must.Get(api.Encode(node))(t))
+	if got := lastVersion("s1", checked, apply(labelled, nil)); got == nil || got.Labels["disk"] != "ssd" {
+		t.Errorf("got %+v, want the Node with its label", got)
+	}
+}

@@ -53,19 +53,19 @@ func (c *Cluster) RemovalChecked() <-chan struct{} { return c.removal.checked }
 // watchForRemoval checks the node's membership whenever its Node is missing. It also checks at the
 // start, because a removed server receives no more journal entries. The only server gets its Node back instead.
 func (c *Cluster) watchForRemoval(ctx context.Context) {
-	lastSeen := c.ownNode()
+	withNode := c.Hub().Snapshot() // the last state that had the Node
 	gone := c.isRemoved(ctx)
 	for !gone {
 		c.removal.setChecked()
 		if !lifecycle.Sleep(ctx, removalInterval) {
 			return
 		}
-		switch node := c.ownNode(); {
-		case node != nil:
-			lastSeen = node
+		switch state := c.Hub().Snapshot(); {
+		case journal.GetOrSkip[*corev1.Node](state, "", c.settings.Name) != nil:
+			withNode = state
 		case c.hasNode(): // it cannot be decoded
 		case c.isOnlyServer():
-			c.restoreNode(ctx, lastSeen)
+			c.restoreNode(ctx, lastVersion(c.settings.Name, withNode, state))
 		default:
 			gone = c.isRemoved(ctx)
 		}
@@ -124,11 +124,6 @@ func (c *Cluster) isRemoved(ctx context.Context) bool {
 func (c *Cluster) hasNode() bool {
 	_, found := c.Hub().Get(api.Key{Resource: "nodes", Name: c.settings.Name})
 	return found
-}
-
-// ownNode returns this node's Node from the replica, or nil.
-func (c *Cluster) ownNode() *corev1.Node {
-	return journal.GetOrSkip[*corev1.Node](c.Hub(), "", c.settings.Name)
 }
 
 // reportRemoval logs the removal with the next steps, and saves the text for "troupe up".

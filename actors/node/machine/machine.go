@@ -9,6 +9,7 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -30,6 +31,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/writer"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/deletednode"
 	"github.com/troupe-sh/troupe/netproxy"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/host"
@@ -51,6 +53,7 @@ type machine struct {
 	writer           *writer.Writer
 	state            state
 	node             follow.Node
+	lastNode         *corev1.Node // the last version that was seen, also after its deletion
 	started          bool
 	unsubscribe      func()     // from the runtime's events
 	checking         bool       // a check is running
@@ -262,6 +265,7 @@ func (m *machine) reconcile(ctx actor.Context) {
 		return // not started yet; the message was for a previous instance
 	}
 	node := m.node.Get(ctx)
+	m.lastNode = cmp.Or(node, m.lastNode)
 	if n, ok := m.state.configure(node); ok {
 		runtime := m.config.Runtime
 		configure := func(c context.Context) error { return runtime.Configure(c, n) }
@@ -286,6 +290,7 @@ func (m *machine) report(ctx actor.Context) {
 	if node == nil {
 		m.reportedAt = now
 		fresh := m.state.newNode(now)
+		deletednode.KeepPlacement(fresh, m.lastNode)
 		m.writer.Commit(ctx, command.Change{Op: command.Create, Key: key, Object: fresh})
 		return
 	}

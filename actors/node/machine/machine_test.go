@@ -504,6 +504,9 @@ func TestExternalChangesOfTheNode(t *testing.T) {
 		delete(n.Labels, "beta.kubernetes.io/arch") // as an older release wrote it
 		n.Labels["theirs"] = "yes"
 		n.Spec.Unschedulable = true
+		dedicated := corev1.Taint{Key: "dedicated", Effect: corev1.TaintEffectNoSchedule}
+		wantTaints := append(slices.Clone(n.Spec.Taints), dedicated)
+		n.Spec.Taints = append(n.Spec.Taints, dedicated, corev1.Taint{Key: corev1.TaintNodeOutOfService, Effect: corev1.TaintEffectNoExecute})
 		w.store(n)
 		w.wake()
 		w.Advance(0)
@@ -514,7 +517,10 @@ func TestExternalChangesOfTheNode(t *testing.T) {
 		w.wake()
 		w.Advance(0)
 		if w.node == nil || ready(w.node) != "True" {
-			t.Errorf("got %+v, want a Ready Node", w.node)
+			t.Fatalf("got %+v, want a Ready Node", w.node)
+		}
+		if w.node.Labels["theirs"] != "yes" || !w.node.Spec.Unschedulable || !slices.Equal(w.node.Spec.Taints, wantTaints) {
+			t.Errorf("got the labels %v and the spec %+v, want those of the deleted Node, with the taints %v", w.node.Labels, w.node.Spec, wantTaints)
 		}
 	})
 }

@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/internal/must"
@@ -27,6 +29,8 @@ func TestTheOnlyServersNodeComesBack(t *testing.T) {
 	server.LoadImages("troupe-test")
 	checkCanary := e2e.StartCanary(t, server)
 	nodes := server.Client().CoreV1().Nodes()
+	server.Troupe("taint", "node", server.Name, "dedicated=servers:NoSchedule")
+	server.Troupe("label", "node", server.Name, "disk=ssd")
 	deleted := must.Get(nodes.Get(t.Context(), server.Name, metav1.GetOptions{}))(t)
 
 	must.Succeed(t, nodes.Delete(t.Context(), server.Name, metav1.DeleteOptions{}))
@@ -40,6 +44,10 @@ func TestTheOnlyServersNodeComesBack(t *testing.T) {
 		}
 		if node.Spec.PodCIDR != deleted.Spec.PodCIDR {
 			t.Errorf("got the pod CIDR %s, want %s", node.Spec.PodCIDR, deleted.Spec.PodCIDR)
+		}
+		tainted := slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == "dedicated" })
+		if !tainted || node.Labels["disk"] != "ssd" {
+			t.Errorf("got the labels %v and the taints %v, want those of the deleted Node", node.Labels, node.Spec.Taints)
 		}
 		return nil
 	})
