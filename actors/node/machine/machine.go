@@ -64,6 +64,8 @@ type machine struct {
 	registering      bool       // the pending commit writes the Registration
 	settingsCompared bool       // the Node has been checked for settings that it cannot take
 
+	statusEvents []command.Change // follow the pending write of the status, if that succeeds
+
 	warningsSent       int       // how many of state.warnings are in the pending commit
 	warningsRepeatedAt time.Time // when lasting warnings were last repeated
 }
@@ -314,39 +316,32 @@ func (m *machine) report(ctx actor.Context) {
 		m.writer.Commit(ctx, command.Replace(node, annotated))
 		return
 	}
-	var changes []command.Change
 	if labeled := m.state.withLabels(node); labeled != nil {
-		if m.config.Registration.ExternalCloud || m.config.Network.CNI { // the status needs the version that results from this
-			m.writer.Commit(ctx, command.Replace(node, labeled))
-			return
-		}
-		changes = append(changes, command.Replace(node, labeled))
+		m.writer.Commit(ctx, command.Replace(node, labeled))
+		return
 	}
 	status := m.state.status(node, now)
 	reportDue := m.reportedAt.IsZero() || now.Sub(m.reportedAt) >= reportEvery
 	if statusChanged(node.Status, status) || reportDue {
-		m.reportedAt = now
-		var version uint64 // the resourceVersion precondition, which protects other writers' fields; 0: none
-		// Controllers write the attached volumes only once, and the cloud's addresses only every few minutes.
-		// A network add-on sets the condition NetworkUnavailable once, just as the node becomes Ready.
-		if node.Annotations[api.AttachAnnotation] != "" || m.config.Registration.ExternalCloud || m.config.Network.CNI {
-			version = api.VersionOf(node)
-		}
-		changes = append(changes, command.Change{Op: command.Status, Key: key, UID: node.UID, Version: version, Object: &corev1.Node{
-			TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Node"},
-			ObjectMeta: metav1.ObjectMeta{Name: node.Name, UID: node.UID},
-			Status:     status,
-		}})
-		for _, c := range transitions(node.Status, status) {
-			reason := "Node" + strings.TrimPrefix(c.Reason, "Kubelet") // NodeReady, NodeHasDiskPressure
-			changes = append(changes, m.event(corev1.EventTypeNormal, reason, fmt.Sprintf("Node %s status is now: %s", m.config.Node, reason), now))
-		}
-	}
-	if len(changes) > 0 {
-		m.writer.Commit(ctx, changes...)
+		m.writeStatus(ctx, node, status, now)
 		return
 	}
 	m.reportWarnings(ctx, now)
+}
+
+// writeStatus replaces the status of node, provided that the Node has not changed since. The status includes other
+// writers' fields, such as conditions, extended resources and attached volumes, which must not be set back.
+func (m *machine) writeStatus(ctx actor.Context, node *corev1.Node, status corev1.NodeStatus, now time.Time) {
+	m.reportedAt = now
+	for _, c := range transitions(node.Status, status) {
+		reason := "Node" + strings.TrimPrefix(c.Reason, "Kubelet") // NodeReady, NodeHasDiskPressure
+		m.statusEvents = append(m.statusEvents, m.event(corev1.EventTypeNormal, reason, fmt.Sprintf("Node %s status is now: %s", m.config.Node, reason), now))
+	}
+	m.writer.Commit(ctx, command.Change{Op: command.Status, Key: api.KeyOf(node), UID: node.UID, Version: api.VersionOf(node), Object: &corev1.Node{
+		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Node"},
+		ObjectMeta: metav1.ObjectMeta{Name: node.Name, UID: node.UID},
+		Status:     status,
+	}})
 }
 
 // component is the Event source that tools expect from a node's agent.
@@ -398,6 +393,12 @@ func (m *machine) committed(ctx actor.Context, c *command.Committed) {
 		}
 		m.state.registerTried = !apierrors.IsConflict(err) // after a conflict, do not wait for the next check
 	}
+	events := m.statusEvents
+	m.statusEvents = nil
+	if node := m.node.Get(ctx); apierrors.IsConflict(err) && node != nil && api.VersionOf(node) > done.Changes[0].Version {
+		m.reconcile(ctx) // the watch has already shown the other writer's change
+		return
+	}
 	if err != nil {
 		level := slog.LevelWarn
 		if apierrors.IsConflict(err) { // another writer changed the Node first
@@ -406,6 +407,9 @@ func (m *machine) committed(ctx actor.Context, c *command.Committed) {
 		m.config.Log.Log(context.Background(), level, "failed to report node status", slog.Int("changes", len(done.Changes)), slog.Any("error", err))
 		step.After(ctx, m.work, "retry node status", retryDelay, m.reconcile)
 		return
+	}
+	if len(events) > 0 {
+		m.writer.Commit(ctx, events...)
 	}
 	m.reconcile(ctx)
 }

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -59,6 +61,7 @@ type world struct {
 	mesh         netip.Addr
 	updateErr    error                 // of each update of the Node
 	afterUpdate  func(*corev1.Node)    // another writer's change, before the watch shows an update; may be nil
+	beforeStatus func(*corev1.Node)    // another writer's change, just before the next write of the status; may be nil
 	editConfig   func(*machine.Config) // may be nil
 
 	network   clusternet.Options
@@ -93,7 +96,7 @@ func (w *world) WatchNode(wake func()) feed.NodeWatch { w.wake = wake; return w 
 
 func (w *world) store(n *corev1.Node) {
 	w.version++
-	n.ResourceVersion = string(rune('0' + w.version))
+	n.ResourceVersion = strconv.Itoa(w.version)
 	w.node = n
 }
 
@@ -118,6 +121,16 @@ func (w *world) registry(ctx actor.Context) {
 			n := c.Object.(*corev1.Node).DeepCopy()
 			if c.Op == command.Update && w.updateErr != nil {
 				results[i].Err = w.updateErr
+				continue
+			}
+			if c.Op == command.Status && w.beforeStatus != nil {
+				changed := w.node.DeepCopy()
+				w.beforeStatus(changed)
+				w.beforeStatus = nil
+				w.store(changed)
+			}
+			if c.Op == command.Status && c.Version != 0 && c.Version != api.VersionOf(w.node) {
+				results[i].Err = apierrors.NewConflict(corev1.Resource("nodes"), n.Name, errors.New("it has been modified"))
 				continue
 			}
 			switch c.Op {
@@ -522,6 +535,30 @@ func TestExternalChangesOfTheNode(t *testing.T) {
 		if w.node.Labels["theirs"] != "yes" || !w.node.Spec.Unschedulable || !slices.Equal(w.node.Spec.Taints, wantTaints) {
 			t.Errorf("got the labels %v and the spec %+v, want those of the deleted Node, with the taints %v", w.node.Labels, w.node.Spec, wantTaints)
 		}
+	})
+}
+
+func TestAStatusReportKeepsAConcurrentChange(t *testing.T) {
+	run(t, func(w *world) {
+		w.Start()
+		w.set(func() {
+			w.events = nil
+			w.facts.MemoryFree = 1
+			w.beforeStatus = func(n *corev1.Node) {
+				n.Status.Capacity["example.com/dongle"] = resource.MustParse("4")
+				n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: "KernelDeadlock", Status: corev1.ConditionFalse})
+			}
+		})
+		w.Advance(6 * time.Second)
+		s := w.current().Status
+		if s.Conditions[0].Status != corev1.ConditionTrue || len(s.Conditions) != 5 || s.Allocatable.Name("example.com/dongle", "").Value() != 4 {
+			t.Errorf("got the status %+v, want memory pressure, and the other writer's condition and resource", s)
+		}
+		w.set(func() {
+			if len(w.events) != 1 {
+				t.Errorf("got the events %q, want one for the memory pressure", w.events)
+			}
+		})
 	})
 }
 

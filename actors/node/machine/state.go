@@ -16,7 +16,6 @@ import (
 
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
-	"github.com/troupe-sh/troupe/api/fit"
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/liveness"
@@ -162,8 +161,9 @@ func mergeInto(all, some map[string]string) map[string]string {
 func (s *state) status(n *corev1.Node, now time.Time) corev1.NodeStatus {
 	st := *n.Status.DeepCopy()
 	st.Capacity, st.Allocatable = s.capacity(n)
-	for name, all := range n.Status.Capacity { // keep the extended resources that clients have advertised
-		if fit.Extended(name) {
+	for name, all := range n.Status.Capacity { // keep the resources that clients have advertised
+		_, measured := st.Capacity[name]
+		if !measured && !strings.HasPrefix(string(name), corev1.ResourceHugePagesPrefix) {
 			st.Capacity[name], st.Allocatable[name] = all, all
 		}
 	}
