@@ -99,6 +99,8 @@ func (i image) mountOptions() string {
 	options := "noinit_itable,errors=remount-ro"
 	if i.thin {
 		options += ",discard"
+	} else {
+		options += ",nodiscard" // a remount would keep the option of an image that has been thin
 	}
 	if i.mayLackSpace() {
 		// By default, ext4 keeps running after a full host has failed a write, and leaves the blocks marked as unwritten.

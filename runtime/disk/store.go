@@ -211,7 +211,7 @@ func (s *Store) checkFits(d *disk, size int64) error {
 	if need > free {
 		advice := "free disk space"
 		if free > 0 { // otherwise, a smaller or thin volume fails too
-			advice += " or, if the PVC has no data yet, delete it and re-create it with a smaller request or the annotation " + persistent.ThinAnnotation + `: "true"`
+			advice += " or, if the PVC has no data yet, delete it and re-create it with a smaller request or the annotation " + persistent.ThinAnnotation + `: "true" (x-troupe.thin in a Compose file)`
 		}
 		return fmt.Errorf("%w for %dMi in %s, where %dMi are left for volumes: %s", tree.ErrNoRoom, need>>20, s.dir, max(free, 0)>>20, advice)
 	}
