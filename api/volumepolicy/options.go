@@ -133,8 +133,10 @@ func OptionsIn(annotations map[string]string) map[string]string {
 			selected[opt.annotation] = text
 		}
 	}
-	if size, ok := annotations[persistent.DefaultSizeAnnotation]; ok {
-		selected[persistent.DefaultSizeAnnotation] = size
+	for _, name := range []string{persistent.DefaultSizeAnnotation, persistent.ChosenThinAnnotation} {
+		if text, ok := annotations[name]; ok {
+			selected[name] = text
+		}
 	}
 	return selected
 }

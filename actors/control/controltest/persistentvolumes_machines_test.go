@@ -36,6 +36,8 @@ type diskNodes struct {
 	live   string           // NODE/ID of a disk that a pod has used
 	listed []*messages.Backup
 
+	thin map[string]bool // by NODE/ID
+
 	requests []*messages.BackUpDisk // of all attempts
 
 	backupError error // of each backup
@@ -77,6 +79,10 @@ func (m diskNode) MakeDisk(ctx context.Context, d *messages.Disk, _ ...grpc.Call
 	}
 	m.data[m.node+"/"+d.Id] += 0
 	m.grow(m.node+"/"+d.Id, d.Size)
+	if m.thin == nil {
+		m.thin = map[string]bool{}
+	}
+	m.thin[m.node+"/"+d.Id] = d.Thin
 	return &messages.Disk{Path: "/" + d.Id}, nil
 }
 
@@ -92,6 +98,14 @@ func (m diskNode) has(disks ...string) error {
 func (m diskNode) GrowDisk(_ context.Context, d *messages.Disk, _ ...grpc.CallOption) (*messages.Disk, error) {
 	m.grow(m.node+"/"+d.Id, d.Size)
 	return &messages.Disk{Size: d.Size, Live: m.live == m.node+"/"+d.Id, Path: "/" + d.Id, Generation: new(m.generations[m.node+"/"+d.Id])}, m.has(m.node + "/" + d.Id)
+}
+
+func (m diskNode) ReserveDisk(_ context.Context, d *messages.Disk, _ ...grpc.CallOption) (*emptypb.Empty, error) {
+	if m.node == m.full {
+		return nil, status.Error(codes.ResourceExhausted, "no room")
+	}
+	delete(m.thin, m.node+"/"+d.Id)
+	return &emptypb.Empty{}, m.has(m.node + "/" + d.Id)
 }
 
 func (m diskNode) TrimDisk(_ context.Context, d *messages.Disk, _ ...grpc.CallOption) (*emptypb.Empty, error) {
@@ -162,7 +176,7 @@ func (m diskNode) ListDisks(context.Context, *emptypb.Empty, ...grpc.CallOption)
 	list := &messages.DiskList{}
 	for disk := range m.data {
 		if id, ok := strings.CutPrefix(disk, m.node+"/"); ok {
-			list.Disks = append(list.Disks, &messages.Disk{Id: id, Size: m.sizes[disk], Live: m.live == disk, Claim: "default/data", Generation: new(m.generations[disk]), Fenced: !m.unfenced})
+			list.Disks = append(list.Disks, &messages.Disk{Id: id, Size: m.sizes[disk], Thin: m.thin[disk], Live: m.live == disk, Claim: "default/data", Generation: new(m.generations[disk]), Fenced: !m.unfenced})
 		}
 	}
 	return list, nil

@@ -51,6 +51,7 @@ type taskKind string
 const (
 	provisioning taskKind = "provisioned"
 	growing      taskKind = "expanded"
+	reserving    taskKind = "reserved"
 	trimming     taskKind = "trimmed"
 	removing     taskKind = "removed"
 	copying      taskKind = "copied"

@@ -138,6 +138,9 @@ func (v *volume) explain(now time.Time) *messages.Reason {
 		return why.Stuck(catalog.ResizePending, "will be expanded when its pod is re-created: its node cannot expand a mounted file system")
 	}
 	r := v.explainStandby()
+	if unreserved := v.explainUnreserved(); r.Code == catalog.OK && unreserved != nil {
+		return unreserved
+	}
 	if r.Code == catalog.OK && v.lacksSizeLimit() {
 		return why.Stuck(catalog.SizeNotEnforced, "can exceed its size of %s, because it was created without a limit: to enforce that size, move the volume, or export and import its files; a smaller size needs a new PVC", v.pv.Spec.Capacity.Storage().String())
 	}
