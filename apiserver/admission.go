@@ -172,6 +172,7 @@ func (a admission) checkBuiltIn(ctx context.Context, req kadmission.Attributes) 
 			protectRevocation(req),
 			protectTroupeGroup(req),
 			a.authorizeBackupHooks(ctx, req),
+			a.protectHostPathRecords(ctx, req),
 			a.checkControllerSelector(req),
 		)
 	}

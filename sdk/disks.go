@@ -63,3 +63,9 @@ func (c *Client) RestoreImages(ctx context.Context, m *messages.RestoreImages) (
 	restored, err := c.disks.RestoreImages(ctx, m)
 	return restored.GetNames(), c.translateError(ctx, err)
 }
+
+// InspectHostPath reports whether the agent's node has a host path's files. The user must be a cluster administrator.
+func (c *Client) InspectHostPath(ctx context.Context, m *messages.InspectHostPath) (*messages.HostPathInspected, error) {
+	found, err := c.disks.InspectHostPath(ctx, m)
+	return found, c.translateError(ctx, err)
+}

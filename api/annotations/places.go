@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/persistent"
 )
 
 // metadataSite is the metadata of an object or of a template in it.
@@ -60,6 +61,9 @@ func appendPlaces(places []metadataSite, o api.Object) []metadataSite {
 }
 
 func kindOf(o api.Object) string {
+	if v, ok := o.(*corev1.PersistentVolume); ok && persistent.HostPathOf(v) != nil {
+		return pvc // it takes the backup settings of one
+	}
 	if _, custom := o.(runtime.Unstructured); custom {
 		if gvk := o.GetObjectKind().GroupVersionKind(); slices.Contains(customGroups, gvk.Group) {
 			return gvk.Kind

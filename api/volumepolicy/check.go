@@ -23,6 +23,10 @@ func Check(object runtime.Object) (errs field.ErrorList) {
 		}
 	case *corev1.PersistentVolumeClaim:
 		_, errs = readOptions(nil, o.Annotations)
+	case *corev1.PersistentVolume:
+		if persistent.HostPathOf(o) != nil {
+			_, errs = readOptions(nil, o.Annotations)
+		}
 	case *corev1.Pod:
 		_, errs = persistent.HookOf(o)
 	}

@@ -94,7 +94,7 @@ var (
 	mergedMetadata = []string{"backup-maintenance", "ca-state", "required-features", "repository", "request", "strict-mesh", "volume"}
 	// snapshotMetadata comes from the snapshot.
 	snapshotMetadata = []string{
-		"certificate-checksum", "cluster-images", "config-change", "refused-by", "replaces", "requested-restarts", "rolled-back",
+		"certificate-checksum", "cluster-images", "config-change", "host-path", "refused-by", "replaces", "requested-restarts", "rolled-back",
 		"rolling-update-becomes", "sleep-state", "sleeping-since", "standard-dns-port", "standard-ingress", "trial",
 	}
 )

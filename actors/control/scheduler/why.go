@@ -80,7 +80,9 @@ func (s *state) explainPending(pod *corev1.Pod, now time.Time) *messages.Reason 
 	case len(failures) == 0:
 		return why.Stuck(catalog.NoNodes, "is Pending: the cluster has no nodes")
 	}
-	return s.withObstacle(cycle, why.Stuck(catalog.Unschedulable, "is Pending: %s", failures))
+	r := why.Stuck(catalog.Unschedulable, "is Pending: %s", failures)
+	s.explainFormerNode(pod, r)
+	return s.withObstacle(cycle, r)
 }
 
 // failureGroup summarizes the nodes that reject a pod for the same reason.

@@ -56,6 +56,7 @@ func Core() []rule.Rule {
 		rule.For(rule.Find, sparePortName),
 		rule.For(rule.Find, workloadsWithoutPods),
 		rule.Cheap(rule.Find, unsettledClaim),
+		rule.Cheap(rule.Find, unsettledHostPath),
 		rule.Cheap(rule.Find, expectedEmptyVolume),
 		rule.For(rule.Find, unwritableClaims),
 		rule.For(rule.Find, lostVolumeNode),

@@ -12,6 +12,7 @@ import (
 	"github.com/kopia/kopia/repo/object"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
 )
@@ -58,7 +59,7 @@ func FuzzRestore(f *testing.F) {
 		treetest.Populate(t, dir)
 		treetest.CheckAllocation(t, listing, func() {
 			if items, err := decodeListing(bytes.NewReader(listing)); err == nil {
-				_ = restoreFiles(t.Context(), fixedRepository{}, dir, items) // Confined checks the effects
+				_ = restoreFiles(t.Context(), fixedRepository{}, order.Order{Path: dir}, items) // Confined checks the effects
 			}
 		})
 	})

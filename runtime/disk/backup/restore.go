@@ -23,7 +23,7 @@ func restore(ctx context.Context, r repo.Repository, o order.Order, all []*snaps
 	items, err := readListing(ctx, r, all[i].RootEntry)
 	if err == nil {
 		setMeter(ctx, order.Position{Total: all[i].Stats.TotalFileSize})
-		err = restoreFiles(ctx, r, o.Path, items)
+		err = restoreFiles(ctx, r, o, items)
 	}
 	if err != nil {
 		return order.Report{}, fmt.Errorf("restore backup %s: %w", o.Backup, err)
@@ -32,9 +32,9 @@ func restore(ctx context.Context, r repo.Repository, o order.Order, all []*snaps
 	return order.Report{Backups: []order.Backup{b}, Sent: b.Bytes}, nil
 }
 
-// restoreFiles creates the items in dir, writes their content, and then sets their metadata, children first.
-func restoreFiles(ctx context.Context, r repo.Repository, dir string, items []packedItem) error {
-	t, err := tree.Open(dir)
+// restoreFiles creates the items, writes their content, and then sets their metadata, children first.
+func restoreFiles(ctx context.Context, r repo.Repository, o order.Order, items []packedItem) error {
+	t, err := o.OpenFiles()
 	if err != nil {
 		return err
 	}

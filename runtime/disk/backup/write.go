@@ -14,12 +14,11 @@ import (
 	"github.com/kopia/kopia/snapshot"
 
 	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
-	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
 // backUp creates a backup. The backup is listed, and takes the place of an older one, only after it has been read back.
 func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snapshot.Manifest, askAgent func(order.Report) error) (order.Report, error) {
-	t, err := tree.Open(o.Path)
+	t, err := o.OpenFiles()
 	if err != nil {
 		return order.Report{}, err
 	}

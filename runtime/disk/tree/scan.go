@@ -135,6 +135,9 @@ func (s *scan) visit(ctx context.Context, parent *os.File, name, relPath string)
 	}
 	for name := range names {
 		child := path.Join(relPath, name)
+		if !s.selection.includes(child) {
+			continue
+		}
 		if err := s.visit(ctx, dir, name, child); Vanished(err) {
 			s.vanished(child)
 		} else if err != nil {

@@ -63,6 +63,8 @@ func (e Entry) Like(o Entry) bool {
 type Tree struct {
 	root          *os.File
 	settledBefore int64 // Unix nanoseconds; files last changed before this get a stamp
+	selection     Selection
+	crossesMounts bool
 }
 
 // Open opens the tree whose root is dir.
@@ -84,6 +86,9 @@ func (t *Tree) open(path string, flags int) (*os.File, error) {
 	// Without O_NOFOLLOW, fs.protected_symlinks can make a final link fail with EACCES, which is not [Vanished].
 	flags |= unix.O_NOFOLLOW | unix.O_CLOEXEC
 	how := &unix.OpenHow{Flags: uint64(flags), Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS | unix.RESOLVE_NO_XDEV}
+	if t.crossesMounts {
+		how.Resolve &^= unix.RESOLVE_NO_XDEV
+	}
 	for {
 		fd, err := unix.Openat2(int(t.root.Fd()), path, how)
 		if err == nil {

@@ -181,7 +181,7 @@ func (u *up) checkBindsStay() error {
 		switch {
 		case node == "" || node == u.node:
 		case hasBinds && nodeIsGone:
-			errs = append(errs, fmt.Errorf(`service %q used files on node %s, which has been deleted: restore them on this host, run "%s %s", and repeat the command`,
+			errs = append(errs, fmt.Errorf(`service %q used files on node %s, which has been deleted: run "troupe volume restore --missing"; without a backup, put the files on this host, run "%s %s", and repeat the command`,
 				s.Name, node, u.downCommand(), s.Name))
 		case hasBinds:
 			errs = append(errs, fmt.Errorf("service %q uses files on node %s: run the command there, or add --copy-binds to use copies of this computer's files instead", s.Name, node))

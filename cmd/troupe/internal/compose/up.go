@@ -174,6 +174,9 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 			return err
 		}
 	}
+	if err := u.recordHostPaths(ctx, whole); err != nil {
+		return err
+	}
 	u.warnOfOrphans(u.file, u.stayingOrphans(), "up")
 	u.warnOfUnmountedData()
 	u.warnOfRenamedVolumes()

@@ -53,6 +53,8 @@ type Order struct {
 	Scratch tree.Scratch // where to spool files while the pods are paused
 	Backup  string       // to restore
 
+	HostFiles *tree.Selection // if set, it takes the place of Path
+
 	// For BackUp: what is backed up, and how long backups are retained.
 	Claim, Volume, Disk string // the PVC, its volume, and the instance of the data on this node
 	Size                int64  // the volume's capacity in bytes
@@ -67,6 +69,14 @@ type Order struct {
 	// For Maintain.
 	Cluster     string // the ID of the owner
 	MemoryLimit int64  // in bytes
+}
+
+// OpenFiles opens the files to back up, or the directory to restore to.
+func (o Order) OpenFiles() (*tree.Tree, error) {
+	if o.HostFiles != nil {
+		return o.HostFiles.Open()
+	}
+	return tree.Open(o.Path)
 }
 
 // Report is the final result, or a Pause or Resume request, which the agent confirms by sending true.

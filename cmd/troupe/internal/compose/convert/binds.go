@@ -82,8 +82,9 @@ func within(directory, path string) bool {
 func (s *service) mountHostPath(m mount, kind corev1.HostPathType) {
 	source := &corev1.HostPathVolumeSource{Path: filepath.ToSlash(m.Source), Type: &kind}
 	s.pinToNode("volumes", source.Path)
-	if kind == corev1.HostPathDirectoryOrCreate && s.expectsCopies(m) {
-		s.warnf("volumes", "%s is a host path, which gets no backup or standby copy; to make it a PVC, list %s in x-troupe.copy_binds", s.displayPath(m.Source), m.Target)
+	s.recordHostMount(m)
+	if kind == corev1.HostPathDirectoryOrCreate {
+		s.warnOfUnprotectedDirectory(m)
 	}
 	attached := s.attachData(m, corev1.VolumeSource{HostPath: source}, "")
 	switch propagation(m) {

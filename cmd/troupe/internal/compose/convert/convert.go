@@ -82,6 +82,7 @@ func Convert(p *project.Project, o Options) (*Plan, error) {
 	}
 	c.checkKeys()
 	c.storage = readSettings(c.about("", ""), p.Extensions, storageKeys)
+	c.plan.BackupSchedule = c.storage.storage[backupKey]
 	var services []*service
 	for _, name := range startOrder(p.Services) {
 		services = append(services, c.translate(p.Services[name]))

@@ -25,7 +25,7 @@ var (
 	serviceKeys = append([]string{"host", "port", "sleep", "stable_ip", copyBindsKey}, storageKeys...)
 
 	storageAnnotations = map[string]string{
-		"backup":   "troupe.sh/backup-schedule",
+		"backup":   BackupAnnotation,
 		"standby":  "troupe.sh/copy-schedule",
 		"failover": "troupe.sh/failover-after",
 	}

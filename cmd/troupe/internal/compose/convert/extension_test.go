@@ -61,12 +61,15 @@ func TestExtensionThatCannotWorkIsReported(t *testing.T) {
 		"sleep without a port":    {webKeys: `x-troupe: {sleep: 1m}`, wantErrors: []string{"x-troupe.sleep: only a connection"}},
 		"a backup without a PVC":  {webKeys: `x-troupe: {backup: "@daily"}`, wantErrors: []string{"x-troupe.backup: the service has no PVC"}},
 		"failover without a copy": {webKeys: `volumes: [/a], x-troupe: {failover: 1m}`, wantErrors: []string{"x-troupe.failover: needs a standby"}},
-		// Only the project's own PVCs get backups.
 		"a backup that misses a host path": {
-			webKeys:      `volumes: ["./data:/a"]`,
+			webKeys:      `volumes: ["./data:/a", "/mnt/media:/b"]`,
 			topLevelKeys: `x-troupe: {backup: "@daily"}`,
 			cliOnNode:    "n1",
-			wantWarnings: []string{"volumes: data is a host path, which gets no backup"},
+			wantWarnings: []string{"volumes: /mnt/media is outside the project's directory"},
+		},
+		"on a mount of a volume": {webKeys: `volumes: [{type: volume, target: /a, x-troupe: {backup: never}}]`, wantErrors: []string{"volumes.x-troupe: has no effect"}},
+		"an invalid schedule of a mount": {
+			webKeys: `volumes: [{type: bind, source: ./data, target: /a, x-troupe: {backup: daily}}]`, cliOnNode: "n1", wantErrors: []string{"x-troupe.backup"},
 		},
 		"a backup that misses external and NFS volumes": {
 			webKeys:      `volumes: ["old:/a", "nas:/b"]`,
@@ -85,6 +88,17 @@ func TestExtensionThatCannotWorkIsReported(t *testing.T) {
 			topLevelKeys: `volumes: {one: {x-troupe: {standby: "@hourly"}}, two: {}}`,
 			wantErrors:   []string{`x-troupe.standby: is missing for the PVC "two"`},
 		},
+	}.run(t)
+}
+
+func TestBindMountsHaveBackupSchedules(t *testing.T) {
+	const mounts = `volumes: [{type: bind, source: ./data, target: /a, x-troupe: {backup: never}}]`
+	examples{
+		"as host paths": {
+			webKeys: mounts + `, x-troupe: {backup: "@hourly"}`, topLevelKeys: `x-troupe: {backup: "@weekly"}`, cliOnNode: "n1",
+			want: `plan: {BackupSchedule: "@weekly", HostMounts: [{Source: /srv/shop/data, Own: never, Inherited: "@hourly"}]}`,
+		},
+		"as copies": {webKeys: mounts, want: `PersistentVolumeClaim/bind-data: {metadata: {annotations: {troupe.sh/backup-schedule: never}}}`},
 	}.run(t)
 }
 

@@ -41,7 +41,11 @@ func (s *service) mountCopiedDirectory(m mount) {
 	if subPath != "" {
 		s.warnf("volumes", "%s is part of the copy of %s; adding or removing the outer mount switches it to another PVC, without the app's changes", s.displayPath(m.Source), shown)
 	}
-	s.attachData(m, s.usePVC(s.about("directory", shown), name, settings{}), subPath)
+	own := settings{storage: map[string]string{}}
+	if subPath == "" { // the mount of a part must not end the backups of the whole
+		own.storage[backupKey] = m.ownSchedule()
+	}
+	s.attachData(m, s.usePVC(s.about("directory", shown), name, own), subPath)
 	s.pvcs[name].directory = shown
 	s.pvcs[name].chosen = othersStayLive
 }

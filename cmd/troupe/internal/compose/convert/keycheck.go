@@ -61,11 +61,12 @@ func (c *converter) checkExtensionKey(key project.Key) {
 		return
 	}
 	onServiceOrVolume := i == 2 && (key[0] == "services" || key[0] == "volumes")
+	onMount := i == 3 && key[0] == "services" && key[2] == "volumes"
 	switch report, name := c.locate(key[:i+1]); {
 	case key[i] != extensionKey:
 		report.failf(name, "unknown key; did you mean %s?", extensionKey)
-	case i > 0 && !onServiceOrVolume:
-		report.failf(name, "has no effect here; move it to a service, a top-level volume or the top level")
+	case i > 0 && !onServiceOrVolume && !onMount:
+		report.failf(name, "has no effect here; move it to a service, a bind mount, a top-level volume or the top level")
 	}
 }
 

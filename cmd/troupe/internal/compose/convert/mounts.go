@@ -15,6 +15,8 @@ import (
 type mount struct {
 	types.ServiceVolumeConfig
 	owner string // the service that declares it, which differs with volumes_from
+
+	volumeSchedule string // x-troupe.backup of a volume that stands for a bind mount
 }
 
 func (m mount) volumeOptions() types.ServiceVolumeVolume {
@@ -25,7 +27,9 @@ func (s *service) setMounts() {
 	s.checkChosenBinds()
 	mounts := s.mountsOf(s.config)
 	for _, target := range sortedKeys(mounts) {
-		switch m := mounts[target]; m.Type {
+		m := mounts[target]
+		s.checkMountSettings(m)
+		switch m.Type {
 		case types.VolumeTypeVolume:
 			s.mountVolume(m)
 		case types.VolumeTypeBind:
@@ -48,9 +52,7 @@ func (s *service) setMounts() {
 		s.mountMemory("/dev/shm", s.config.ShmSize)
 	}
 	s.mountDevices()
-	if len(s.extension.storage) > 0 && len(s.pvcNames) == 0 {
-		s.failf("x-troupe."+sortedKeys(s.extension.storage)[0], "the service has no PVC; give it a named volume, or list a bind mount in x-troupe.copy_binds")
-	}
+	s.checkStorageKeys()
 }
 
 // mountsOf returns a service's own mounts and those of volumes_from, by target.
@@ -69,7 +71,7 @@ func (c *converter) mountsOf(config types.ServiceConfig) map[string]mount {
 		}
 	}
 	for _, volume := range config.Volumes {
-		mounts[volume.Target] = mount{volume, config.Name}
+		mounts[volume.Target] = mount{ServiceVolumeConfig: volume, owner: config.Name}
 	}
 	return mounts
 }

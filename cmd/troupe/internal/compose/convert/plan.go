@@ -23,6 +23,9 @@ type Plan struct {
 	ReadOnlyCopies []string
 	Builds         []Build
 	Warnings       []Finding
+
+	HostMounts     []HostMount
+	BackupSchedule string // of the top-level x-troupe
 }
 
 // Service is the translation of one Compose service.

@@ -42,6 +42,8 @@ func (s *service) mountVolume(m mount) {
 	case s.boundDirectory(volume) != "":
 		report.warnf("driver_opts", "is treated as a bind mount, which does not get the image's files")
 		m.Source = s.boundDirectory(volume)
+		m.volumeSchedule = own.storage[backupKey]
+		delete(own.storage, backupKey)
 		s.mountBind(m)
 	case options["type"] == "tmpfs":
 		report.warnf("driver_opts", "each container gets a tmpfs of its own; to share files, remove the key")

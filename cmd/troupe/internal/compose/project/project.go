@@ -32,6 +32,9 @@ type Project struct {
 	Keys []Key
 	// Warnings are compose-go's, for example about unset variables.
 	Warnings []string
+	// Sources has the absolute paths of all Compose files, and of the env files for their variables. Inputs has the other
+	// files that "up" reads.
+	Sources, Inputs []string
 }
 
 // Load reads a project.
@@ -54,6 +57,7 @@ func (p *Project) load(ctx context.Context, o Options) error {
 	if list := os.Getenv("COMPOSE_ENV_FILES"); list != "" && len(o.EnvFiles) == 0 {
 		o.EnvFiles = strings.Split(list, ",")
 	}
+	var referenced references
 	options, err := cli.NewProjectOptions(o.Files,
 		cli.WithWorkingDirectory(o.Directory),
 		cli.WithOsEnv,
@@ -65,6 +69,7 @@ func (p *Project) load(ctx context.Context, o Options) error {
 		cli.WithDefaultProfiles(o.Profiles...),
 		cli.WithName(o.Name),
 		cli.WithoutEnvironmentResolution,
+		cli.WithResourceLoader(&referenced),
 		cli.WithLoadOptions(recordKeys(&p.Keys)),
 	)
 	if err != nil {
@@ -76,6 +81,7 @@ func (p *Project) load(ctx context.Context, o Options) error {
 	if p.Project, err = options.LoadProject(ctx); err != nil {
 		return locateError(err, options.ConfigPaths)
 	}
+	p.recordSources(&referenced, options.EnvFiles)
 	p.Project, err = readServiceEnvFiles(p.Project)
 	return err
 }
