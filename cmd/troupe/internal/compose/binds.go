@@ -119,7 +119,7 @@ func sourcesByMountPath(workload *object) map[string]corev1.VolumeSource {
 
 // planFor translates the project with host paths on bindNode, or with copies if that is empty.
 func (u *up) planFor(bindNode string) (*convert.Plan, error) {
-	o := convert.Options{Namespace: u.namespace, Node: bindNode}
+	o := convert.Options{Namespace: u.namespace, Node: bindNode, Protections: u.protections()}
 	for _, n := range u.nodes {
 		for _, a := range n.Status.Addresses {
 			if a.Type == corev1.NodeInternalIP && (n.Name == u.node || len(u.nodes) == 1) {

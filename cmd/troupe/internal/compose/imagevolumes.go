@@ -73,7 +73,7 @@ func (u *up) imageVolumesOf(services []convert.Service) (volumes []imageVolume, 
 				u.warnOfPodVolume(v, obstacle)
 				continue
 			}
-			if v.claim, err = convert.ImageVolumePVC(u.file, &s, path, u.claimObjectsOf(s)); err != nil {
+			if v.claim, err = convert.ImageVolumePVC(u.file, &s, path, u.claimObjectsOf(s), u.protections()); err != nil {
 				return nil, err
 			}
 			setAnnotation(v.claim, originAnnotation, originOf(u.file))

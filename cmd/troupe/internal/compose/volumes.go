@@ -135,6 +135,9 @@ func (u *up) provideVolumes(ctx context.Context, claims []*object) error {
 	if err := u.applyAll(ctx, claims); err != nil {
 		return err
 	}
+	if err := u.endFailovers(ctx, claims); err != nil {
+		return err
+	}
 	for _, claim := range claims {
 		isFilled := slices.ContainsFunc(u.fills, func(f fill) bool { return f.claim == claim })
 		switch directory := u.directoryOf(claim); {

@@ -27,7 +27,9 @@ type Options struct {
 	NodeAddress string
 	// Homes takes the place of Node and NodeAddress for some of an existing service's settings. Its keys are workloads' names.
 	Homes map[string]Home
-	Files Files
+	// Protections apply to the existing PVCs, by name, where the files set no value.
+	Protections map[string]Protection
+	Files       Files
 }
 
 // Home keeps a service from being replaced only because the command runs elsewhere. Either field can be empty.

@@ -27,7 +27,7 @@ var (
 	storageAnnotations = map[string]string{
 		"backup":   BackupAnnotation,
 		"standby":  "troupe.sh/copy-schedule",
-		"failover": "troupe.sh/failover-after",
+		"failover": FailoverAnnotation,
 	}
 )
 
@@ -100,7 +100,7 @@ func (s *settings) set(key string, value any) error {
 	default:
 		annotated := &corev1.PersistentVolumeClaim{}
 		annotated.Annotations = map[string]string{storageAnnotations[key]: text}
-		if problems := volumepolicy.Check(annotated); len(problems) > 0 {
+		if problems := volumepolicy.Check(annotated); len(problems) > 0 && text != volumepolicy.Never {
 			return errors.New(problems[0].Detail)
 		}
 		s.storage[key] = text

@@ -26,11 +26,12 @@ func TestMain(m *testing.M) { os.Exit(envtest.Run(m)) }
 
 // example is a Compose project and the expected result. YAML is in flow style, without the outer braces.
 type example struct {
-	webKeys       string // the keys of the service "web", besides its image
-	otherServices string // further services
-	topLevelKeys  string // further top-level keys
-	overrideFile  string // a second file
-	cliOnNode     string // Options.Node: the CLI runs on this node, where bind mounts are host paths
+	webKeys       string                // the keys of the service "web", besides its image
+	otherServices string                // further services
+	topLevelKeys  string                // further top-level keys
+	overrideFile  string                // a second file
+	cliOnNode     string                // Options.Node: the CLI runs on this node, where bind mounts are host paths
+	protections   map[string]Protection // of the existing PVCs
 
 	// want is a part of the result, in which "absent" matches a missing key. Its keys are KIND/NAME for an
 	// object; "pod", "podAnnotations" and "container" for the pod template of "web"; and "plan".
@@ -61,7 +62,7 @@ func (e example) convert(t *testing.T) (*Plan, error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := Options{Node: e.cliOnNode, Files: hostFiles}
+	o := Options{Node: e.cliOnNode, Files: hostFiles, Protections: e.protections}
 	if e.cliOnNode != "" {
 		o.NodeAddress = "192.0.2.1"
 	}

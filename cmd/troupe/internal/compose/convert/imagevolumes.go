@@ -1,6 +1,7 @@
 package convert
 
 import (
+	"cmp"
 	"path"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/troupe-sh/troupe/api/dockercompat"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/project"
 )
 
@@ -35,8 +37,8 @@ func SharesPVCs(pod *corev1.PodTemplateSpec) bool { return pod.Labels[volumeGrou
 
 // ImageVolumePVC returns the PVC for a VOLUME of a service's image. It takes the standby and failover settings of
 // siblings, the pod's other PVCs, because they fail over together or not at all.
-func ImageVolumePVC(p *project.Project, s *Service, target string, siblings []*unstructured.Unstructured) (*unstructured.Unstructured, error) {
-	c := &converter{project: p, pvcs: map[string]*pvc{}, owners: map[string]string{}}
+func ImageVolumePVC(p *project.Project, s *Service, target string, siblings []*unstructured.Unstructured, protections map[string]Protection) (*unstructured.Unstructured, error) {
+	c := &converter{project: p, options: Options{Protections: protections}, pvcs: map[string]*pvc{}, owners: map[string]string{}}
 	c.plan = Plan{Project: ProjectID(p.Name), Namespace: s.Workload.GetNamespace()}
 	c.storage = readSettings(c.about("", ""), p.Extensions, storageKeys)
 	owner := &service{converter: c, reporter: c.about("service", s.Name), pvcNames: sets.New[string]()}
@@ -46,7 +48,7 @@ func ImageVolumePVC(p *project.Project, s *Service, target string, siblings []*u
 		annotations := sibling.GetAnnotations()
 		if standby := annotations[storageAnnotations["standby"]]; standby != "" {
 			inherited.storage["standby"] = standby
-			inherited.storage["failover"] = annotations[storageAnnotations["failover"]]
+			inherited.storage["failover"] = cmp.Or(annotations[FailoverAnnotation], volumepolicy.Never)
 		}
 	}
 	owner.usePVC(owner.reporter, AnonymousPVCName(s.Name, target), inherited)

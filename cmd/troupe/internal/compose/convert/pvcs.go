@@ -3,6 +3,7 @@ package convert
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -45,8 +46,13 @@ func pvcSource(name string) corev1.VolumeSource {
 	return corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}}
 }
 
-// pvcSetting returns the value of a storage key for a PVC, or else the project's.
+// pvcSetting returns the effective value of a storage key for a PVC.
 func (c *converter) pvcSetting(name, key string) string {
+	return cmp.Or(c.declaredSetting(name, key), c.keptSetting(name, key))
+}
+
+// declaredSetting returns the files' value of a storage key for a PVC, or else for the project.
+func (c *converter) declaredSetting(name, key string) string {
 	own := c.pvcs[name].storage
 	if key == "failover" && own["standby"] == "never" { // this also exempts the PVC from the project's failover
 		return own[key]
@@ -82,12 +88,8 @@ func (c *converter) addPVCs() {
 		if key := c.pvcs[name].volumeKey; key != "" && Name(key) != name {
 			annotations[VolumeAnnotation] = key
 		}
-		for key, annotation := range storageAnnotations {
-			if value := c.pvcSetting(name, key); value != "" {
-				annotations[annotation] = value
-			}
-		}
-		if c.pvcSetting(name, "failover") != "" && !isScheduled(c.pvcSetting(name, "standby")) {
+		maps.Copy(annotations, c.protectionAnnotations(name))
+		if isScheduled(c.pvcSetting(name, "failover")) && !isScheduled(c.pvcSetting(name, "standby")) {
 			c.pvcs[name].failf("x-troupe.failover", `needs a standby copy; add standby: "@every 1m"`)
 		}
 		size, _ := resource.ParseQuantity(cmp.Or(c.pvcSetting(name, "size"), persistent.DefaultSize)) // readSettings has checked it
