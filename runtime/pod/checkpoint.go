@@ -13,8 +13,18 @@ type ContainerCheckpoint struct {
 	ReplacesUnhealthy bool `json:"replacesUnhealthy,omitempty"`
 	// PostStartPending is set from before the container's creation until its postStart hook returns.
 	PostStartPending bool `json:"postStartPending,omitempty"`
+	// Interrupted is set once a node's shutdown stops Attempt, whose exit then does not count as a success.
+	Interrupted bool `json:"interrupted,omitempty"`
 	// Stop is zero unless the worker has decided to stop the container. [Ending] covers a pod's termination.
 	Stop ContainerStop `json:"stop,omitzero"`
+}
+
+// AfterReboot returns the part of c that outlives the container's process.
+func (c ContainerCheckpoint) AfterReboot() ContainerCheckpoint {
+	if !c.Interrupted {
+		return ContainerCheckpoint{}
+	}
+	return ContainerCheckpoint{Attempt: c.Attempt, Interrupted: true}
 }
 
 // ContainerStop is the progress of stopping one container of a pod that keeps running.

@@ -130,6 +130,7 @@ type (
 		Hooked   bool // the preStop hook was started before the agent or worker restarted
 		Signaled bool // the stop signal was sent before such a restart
 		SkipHook bool // its preStop hook is not started
+		Shutdown bool // the pod has not finished, and stops because its node does
 
 		HoldSignal bool // only the preStop hook runs; the stop signal and SIGKILL wait for a Stop without HoldSignal
 	}

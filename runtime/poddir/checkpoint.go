@@ -19,7 +19,7 @@ import (
 // checkpointsDir is the subdirectory of a pod's directory with one file per container name.
 const checkpointsDir = "checkpoints"
 
-// storedCheckpoint is the content of a file in checkpointsDir. Like a container's process, it does not outlive a boot.
+// storedCheckpoint is the content of a file in checkpointsDir.
 type storedCheckpoint struct {
 	pod.ContainerCheckpoint
 	Boot   string        `json:"boot"`             // the kernel's boot ID
@@ -57,7 +57,7 @@ func (d *Dir) SaveCheckpoint(ctx context.Context, uid types.UID, name string, c 
 }
 
 // Checkpoint returns a container's checkpoint with the grace period left now. The result is zero if
-// none was saved since boot.
+// none was saved. Of an earlier boot's checkpoint, only [pod.ContainerCheckpoint.AfterReboot] remains.
 func (d *Dir) Checkpoint(_ context.Context, uid types.UID, name string) (pod.ContainerCheckpoint, error) {
 	file := filepath.Join(d.checkpointsOf(uid), name)
 	d.checkpointMu.Lock()
@@ -74,8 +74,11 @@ func (d *Dir) Checkpoint(_ context.Context, uid types.UID, name string) (pod.Con
 		return pod.ContainerCheckpoint{}, fmt.Errorf("read %s: %w", file, err)
 	}
 	boot, now, err := bootClock()
-	if err != nil || boot != stored.Boot {
+	if err != nil {
 		return pod.ContainerCheckpoint{}, err
+	}
+	if boot != stored.Boot {
+		return stored.AfterReboot(), nil
 	}
 	stored.Stop.Left = max(stored.KillAt-now, 0)
 	return stored.ContainerCheckpoint, nil

@@ -44,6 +44,10 @@ func TestContainerCheckpoint(t *testing.T) {
 	if got, err := d.Checkpoint(ctx, "u1", "c"); got != none || err != nil {
 		t.Errorf("after a reboot: %+v, %v; want an empty checkpoint", got, err)
 	}
+	put(t, file, `{"boot":"another","attempt":1,"streak":3,"interrupted":true}`)
+	if got, err := d.Checkpoint(ctx, "u1", "c"); got != (pod.ContainerCheckpoint{Attempt: 1, Interrupted: true}) || err != nil {
+		t.Errorf("after a shutdown: %+v, %v; want only the interrupted attempt", got, err)
+	}
 	put(t, file, `{"attempt":1,`)
 	if got, err := d.Checkpoint(ctx, "u1", "c"); got != none || err == nil {
 		t.Errorf("from a truncated file: %+v, %v; want an empty checkpoint and an error", got, err)

@@ -24,7 +24,7 @@ func (s *state) checkpoint() (c checkpoint, ok bool) {
 	}
 	c.ContainerCheckpoint = pod.ContainerCheckpoint{
 		Attempt: s.attempt, Streak: s.restarts.streak, ReplacesUnhealthy: s.restarts.replacesUnhealthy,
-		PostStartPending: s.hasPostStart() && s.status.State.Running == nil,
+		PostStartPending: s.hasPostStart() && s.status.State.Running == nil, Interrupted: s.termination.interrupted,
 	}
 	switch {
 	case s.termination.goal == restartWithNewSpec:
@@ -53,7 +53,7 @@ func (s *state) checkpoint() (c checkpoint, ok bool) {
 func (s *state) needsCheckpoint() bool {
 	switch {
 	case s.termination.goal == stopPermanently:
-		return false
+		return s.termination.interrupted // nothing repeats pod.Stop after a reboot
 	case s.phase == waiting:
 		// These exits drive the pod worker, which must see them again until the next container is created.
 		restartsAll := s.observed.State == container.Exited && pod.RestartsAll(s.spec, int32(s.observed.ExitCode))
@@ -69,6 +69,7 @@ func (s *state) restore(c pod.ContainerCheckpoint, now time.Time) {
 	if c.Attempt != s.attempt && !s.restarts.decided {
 		return // the checkpoint is of another container
 	}
+	s.termination.interrupted = c.Interrupted
 	s.restarts.streak = c.Streak
 	s.restarts.replacesUnhealthy = c.ReplacesUnhealthy
 	if s.restarts.decided || s.observed.State == container.Created {

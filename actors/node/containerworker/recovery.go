@@ -59,6 +59,9 @@ func (s *state) adopt(found []container.Container, old *corev1.ContainerStatus, 
 	s.observed, s.attempt = found[0], found[0].Attempt
 	s.restarts.streak = int(s.attempt) // an estimate, which a checkpoint overrides
 	s.restore(saved, now)
+	if reportsInterruption(old, s.id()) { // the checkpoint can already be that of the next attempt
+		s.termination.interrupted = true
+	}
 	var todo []effect
 	if len(found) > 1 {
 		previous := found[1]

@@ -47,6 +47,9 @@ type restarts struct {
 //
 // failure, if not nil, is the waiting state to report before CrashLoopBackOff.
 func (s *state) exited(t *corev1.ContainerStateTerminated, now time.Time, failure *corev1.ContainerStateWaiting) []effect {
+	if s.termination.interrupted {
+		t = pod.Interrupted(t)
+	}
 	ran, sinceExit := s.runDuration(t, now)
 	if t.FinishedAt.IsZero() { // unknown, so report when the exit was noticed
 		t.FinishedAt = pod.Time(now)

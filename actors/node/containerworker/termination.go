@@ -53,6 +53,7 @@ type termination struct {
 	goal           goal
 	phase          terminationPhase
 	forceRestart   bool   // restart in the next sandbox regardless of the restart policy
+	interrupted    bool   // a node's shutdown stops the container, so its exit is no success
 	preStopStarted bool   // the preStop hook has started, or is skipped
 	signalHeld     bool   // a sidecar's signals wait until other containers have stopped
 	message        string // the message of the Killing Event
@@ -105,6 +106,9 @@ func (e *termination) releaseSignal(now time.Time) {
 func (s *state) stop(m pod.Stop, now time.Time) []effect {
 	if s.phase == idle {
 		return []effect{reportStatus{}}
+	}
+	if m.Shutdown {
+		s.markInterrupted()
 	}
 	// m carries the progress of a stop that began before this worker restarted.
 	switch {

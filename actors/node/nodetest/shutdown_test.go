@@ -165,6 +165,45 @@ func TestWhatAShutdownDoesToEachPod(t *testing.T) {
 	})
 }
 
+// Like many workers, the containers exit with code 0 on SIGTERM. A Job would be complete if its pod succeeded.
+func TestAnInterruptedPodDoesNotSucceed(t *testing.T) {
+	for _, hasQuorum := range []bool{true, false} {
+		nodetest.Run(t, func(w *nodetest.World) {
+			w.Make(nodetest.Pod("export", nodetest.Policy(corev1.RestartPolicyOnFailure)))
+			w.Leaderless.Store(!hasQuorum)
+			until, finished := beginShutdown(w)
+			until(20 * time.Second)
+			finished()
+			w.StopAgent()
+			w.Leaderless.Store(false)
+			w.Runtime.Reboot()
+			w.Disk.Reboot()
+			w.StartAgent()
+			w.Advance(5 * time.Second)
+			w.Want("export", "Running, c#1 running ready (143 NodeShutdown)")
+		})
+	}
+}
+
+// The control plane evicts a Job's pod from a node that shuts down, if another node is Ready.
+func TestAnInterruptedPodThatIsEvictedFails(t *testing.T) {
+	nodetest.Run(t, func(w *nodetest.World) {
+		const image = "docker.io/library/slow:1"
+		w.Runtime.AddImage(image, fake.Behaviour{TermAfter: 3 * time.Second})
+		w.Make(nodetest.Pod("export", nodetest.Policy(corev1.RestartPolicyOnFailure), nodetest.Finalizer("example.com/job"), func(p *corev1.Pod) {
+			p.Spec.Containers[0].Image = image
+		}))
+		until, finished := beginShutdown(w)
+		until(time.Second)
+		w.DeletePod("export", defaultGrace)
+		until(20 * time.Second)
+		finished()
+		if status := w.Pod("export").Status; status.Phase != corev1.PodFailed {
+			t.Errorf("got the status %+v, want the phase Failed", status)
+		}
+	})
+}
+
 func TestPodsResumeIfTheHostStaysUp(t *testing.T) {
 	nodetest.Run(t, func(w *nodetest.World) {
 		w.Make(nodetest.Pod("web"))

@@ -132,7 +132,7 @@ func (s *state) stopEligible(now time.Time) []effect {
 		if awaitsRequest && (mayStop || s.hooksOf(name).PreStop != nil) {
 			c.killAt, c.signalHeld = killAt, !mayStop
 			m := pod.Stop{Grace: max(killAt.Sub(now), 0), Hooked: c.preStopStarted, Signaled: c.signaled, SkipHook: s.requestedGrace() == 0 || s.interrupted()}
-			m.HoldSignal = c.signalHeld
+			m.HoldSignal, m.Shutdown = c.signalHeld, s.shutdown.suspends
 			// Other containers may have used up the grace period while a sidecar waited. As in kubelet, the
 			// sidecar then still gets a short time to handle its stop signal.
 			needsTime := mayStop && (laterStillRunning || !c.signaled)

@@ -51,12 +51,17 @@ func (d *Dir) PutLog(uid types.UID, path string) {
 	d.logs[uid][path] = true
 }
 
-// Reboot discards the termination records and checkpoints, which a reboot invalidates.
+// Reboot discards the termination records and the parts of checkpoints that a reboot invalidates.
 func (d *Dir) Reboot() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.terminations = map[types.UID]termination{}
-	clear(d.checkpoints)
+	for _, byName := range d.checkpoints {
+		for name, c := range byName {
+			c.ContainerCheckpoint, c.killAt = c.AfterReboot(), time.Time{}
+			byName[name] = c
+		}
+	}
 }
 
 // Removed returns the paths that were passed to RemoveLog.
