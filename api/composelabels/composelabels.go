@@ -13,6 +13,9 @@ const (
 // Manager is the value of [ManagedBy].
 const Manager = "troupe-compose"
 
+// AnnotationPrefix begins the names of the annotations that "troupe compose" sets.
+const AnnotationPrefix = "compose.troupe.sh/"
+
 // EnvSuffix ends the name of the Secret that holds a service's environment variables.
 const EnvSuffix = "-env"
 

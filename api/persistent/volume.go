@@ -13,6 +13,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 )
 
 // The names that Troupe's built-in volumes use in API objects.
@@ -57,6 +58,8 @@ type Status struct {
 	// Labels and Annotations are copied from the PVC, so that they outlive it.
 	Labels      map[string]string `json:"labels,omitempty"`
 	Annotations map[string]string `json:"annotations,omitempty"`
+	// NamespaceUID tells the PVC's namespace from a later one of the same name.
+	NamespaceUID types.UID `json:"namespaceUID,omitempty"`
 
 	Copy      Place     `json:"copy,omitzero"`   // the standby copy
 	Copied    time.Time `json:"copied,omitzero"` // the point in time of Copy's data; zero while it is incomplete
@@ -78,14 +81,17 @@ type Status struct {
 	// Rescheduled is when the backup schedule or its repository last changed. No backup was due earlier.
 	Rescheduled time.Time `json:"rescheduled,omitzero"`
 
-	Job     *Job      `json:"job,omitempty"`     // the request in progress
-	Outcome *Outcome  `json:"outcome,omitempty"` // of the previous request
-	Former  []Place   `json:"former,omitempty"`  // disks that may hold data that the current one lacks; they become released volumes
-	Waste   []Place   `json:"waste,omitempty"`   // disks to delete
-	Trouble string    `json:"trouble,omitempty"` // the Event reason of a persistent failure
-	Trimmed time.Time `json:"trimmed,omitzero"`  // when the released volume was trimmed, which shows that its node was up
+	Job     *Job         `json:"job,omitempty"`     // the request in progress
+	Outcome *Outcome     `json:"outcome,omitempty"` // of the previous request
+	Former  []FormerDisk `json:"former,omitempty"`  // disks that may hold data that the current one lacks; they become released volumes
+	Waste   []Place      `json:"waste,omitempty"`   // disks to delete
+	Trouble string       `json:"trouble,omitempty"` // the Event reason of a persistent failure
+	Trimmed time.Time    `json:"trimmed,omitzero"`  // when the released volume was trimmed, which shows that its node was up
 
-	Retention Retention `json:"retention,omitzero"`
+	Retention Retention  `json:"retention,omitzero"`
+	Kept      Kept       `json:"kept,omitzero"`      // read it by [KeptOf]
+	Undeleted Undeletion `json:"undeleted,omitzero"` // set if an undelete has given the PVC its data
+	Handover  Handover   `json:"handover,omitzero"`
 }
 
 // Retention is how long a released volume has been kept. It adds up the running time of leaders,
@@ -103,7 +109,10 @@ func (s Status) Held() bool { return s.Disk == "" || s.Job != nil && !s.Job.Stop
 
 // Places returns every disk that the volume refers to.
 func (s Status) Places() []Place {
-	all := slices.Concat([]Place{s.Place, s.Copy, s.Replacement}, s.Former, s.Waste)
+	all := slices.Concat([]Place{s.Place, s.Copy, s.Replacement, s.Handover.Place}, s.Waste)
+	for _, former := range s.Former {
+		all = append(all, former.Place)
+	}
 	if s.Job != nil {
 		all = append(all, s.Job.Next)
 	}
@@ -121,17 +130,19 @@ const (
 	FailOver Verb = "failover"
 	Adopt    Verb = "adopt"
 	Import   Verb = "import"
+	Undelete Verb = "undelete"
 )
 
 // Replaces reports whether v gives a volume data that does not derive from its current disk.
-func (v Verb) Replaces() bool { return v == Restore || v == Adopt || v == Import }
+func (v Verb) Replaces() bool { return v == Restore || v == Adopt || v == Import || v == Undelete }
 
 // Request is an operation that a user has requested on a volume.
 type Request struct {
 	ID         string `json:"id"`
 	Verb       Verb   `json:"verb"`
-	Node       string `json:"node,omitempty"` // the target of a move or restore
-	Disk       string `json:"disk,omitempty"` // on Node, to adopt
+	Node       string `json:"node,omitempty"`   // the target of a move or restore
+	Disk       string `json:"disk,omitempty"`   // on Node, to adopt or undelete
+	Volume     string `json:"volume,omitempty"` // the released volume that has Disk, to undelete
 	Repository string `json:"repository,omitempty"`
 	Of         string `json:"of,omitempty"` // NAMESPACE/NAME of the PVC whose backup is restored
 	Backup     string `json:"backup,omitempty"`

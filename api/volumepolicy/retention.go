@@ -41,18 +41,22 @@ func KeptUntil(v *corev1.PersistentVolume, s persistent.Status) time.Time {
 
 // OverQuota returns the oldest volume to remove so that the volumes kept for deleted PVCs of q's
 // namespace fit into q's limits on storage and PVC count, or nil. Existing PVCs are not counted, so
-// re-creating a PVC never displaces the one that was just deleted.
+// re-creating a PVC never displaces the one that was just deleted. Neither are the volumes of an earlier
+// namespace of the same name. Old copies of configuration count as the oldest.
 //
 // OverQuota never returns the newest volume, a volume with a pending request, or one whose node
 // has not been reachable since the release.
-func OverQuota(q *corev1.ResourceQuota, volumes []*corev1.PersistentVolume) (oldest *corev1.PersistentVolume) {
+func OverQuota(q *corev1.ResourceQuota, namespace *corev1.Namespace, volumes []*corev1.PersistentVolume) (oldest *corev1.PersistentVolume) {
+	if namespace == nil {
+		return nil
+	}
 	if len(q.Spec.Scopes) > 0 || q.Spec.ScopeSelector != nil { // no scope selects Troupe's volumes
 		return nil
 	}
 	var used corev1.ResourceList
 	// Add up the usage from newest to oldest, so the last match is the oldest. Each volume is compared only with the
 	// limits that it counts against, so it is not removed for the excess of another StorageClass.
-	for _, v := range keptVolumes(q.Namespace, volumes) {
+	for _, v := range keptVolumes(namespace, volumes) {
 		usage := quota.Mask(usageOf(v), quota.ResourceNames(q.Spec.Hard))
 		newest := len(used) == 0
 		used = quota.Add(used, usage)
@@ -67,21 +71,29 @@ func OverQuota(q *corev1.ResourceQuota, volumes []*corev1.PersistentVolume) (old
 	return oldest
 }
 
-// keptVolumes returns the volumes that are kept for deleted PVCs of a namespace, newest first.
-func keptVolumes(namespace string, volumes []*corev1.PersistentVolume) (kept []*corev1.PersistentVolume) {
+// keptVolumes returns the volumes that are kept for deleted PVCs of a namespace, newest first, and then the old
+// copies of configuration.
+func keptVolumes(namespace *corev1.Namespace, volumes []*corev1.PersistentVolume) []*corev1.PersistentVolume {
+	var data, configuration []*corev1.PersistentVolume
 	for _, v := range volumes {
-		if !persistent.Ours(v) || v.DeletionTimestamp != nil || v.Spec.ClaimRef == nil || v.Spec.ClaimRef.Namespace != namespace {
+		if !persistent.Ours(v) || v.DeletionTimestamp != nil || v.Spec.ClaimRef == nil || v.Spec.ClaimRef.Namespace != namespace.Name {
 			continue
 		}
-		if s, err := persistent.StatusOf(v); err == nil && !KeptUntil(v, s).IsZero() {
-			kept = append(kept, v)
+		switch s, err := persistent.StatusOf(v); {
+		case err != nil, KeptUntil(v, s).IsZero(), persistent.IsOfEarlierNamespace(v, s, namespace):
+		case s.Kept.Reason == persistent.OldConfiguration:
+			configuration = append(configuration, v)
+		default:
+			data = append(data, v)
 		}
 	}
-	slices.SortFunc(kept, func(a, b *corev1.PersistentVolume) int {
+	newestFirst := func(a, b *corev1.PersistentVolume) int {
 		return cmp.Or(b.Status.LastPhaseTransitionTime.Compare(a.Status.LastPhaseTransitionTime.Time),
 			b.CreationTimestamp.Compare(a.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
-	})
-	return kept
+	}
+	slices.SortFunc(data, newestFirst)
+	slices.SortFunc(configuration, newestFirst)
+	return append(data, configuration...)
 }
 
 // usageOf returns what v's PVC was charged by a ResourceQuota.

@@ -20,7 +20,7 @@ func (v *volume) enforceQuota() []command.Change {
 	for _, record := range v.hub.List(journal.Resource[*corev1.ResourceQuota](), v.pv.Spec.ClaimRef.Namespace) {
 		volumes := journal.MustList[*corev1.PersistentVolume](v.hub, "")
 		quota := journal.MustDecode[*corev1.ResourceQuota](record)
-		if oldest := volumepolicy.OverQuota(quota, volumes); oldest != nil {
+		if oldest := volumepolicy.OverQuota(quota, v.namespace(), volumes); oldest != nil {
 			message := fmt.Sprintf("Removing volume %s of deleted PVC %s early: the volumes kept for deleted PVCs exceed this quota", oldest.Name, oldest.Spec.ClaimRef.Name)
 			return []command.Change{
 				command.BeginDelete(oldest, v.now),

@@ -36,7 +36,7 @@ func (v *volume) discard(place persistent.Place) {
 // volume, so it is kept like a deleted PVC's data.
 func (v *volume) discardCopy() {
 	if s := &v.status; s.CopyNewer {
-		s.Former = append(s.Former, s.Copy)
+		v.keep(s.Copy, persistent.StandbyCopy)
 	} else {
 		v.discard(s.Copy)
 	}
@@ -94,14 +94,17 @@ func (v *volume) retainFormerDisk() []command.Change {
 	status := &v.status
 	_, id, _ := strings.Cut(status.Former[0].Disk, "-") // without a prefix such as "pvc-"
 	// The name includes this volume's UID, because a recovered disk can become a former disk again.
-	name := fmt.Sprintf("former-%s-%.8s", id, v.pv.UID)
+	name := fmt.Sprintf("%s%s-%.8s", persistent.FormerPrefix, id, v.pv.UID)
 	if journal.MustGet[*corev1.PersistentVolume](v.hub, "", name) == nil {
 		former := &corev1.PersistentVolume{ObjectMeta: persistent.Meta(name), Spec: *v.pv.Spec.DeepCopy()}
 		if former.Spec.ClaimRef == nil {
 			former.Spec.ClaimRef = &corev1.ObjectReference{Namespace: corev1.NamespaceDefault, Name: v.pv.Name}
 		}
 		former.Spec.ClaimRef.UID = v.newID() // never matches a PVC
-		return []command.Change{create(persistent.With(former, persistent.Status{Place: status.Former[0], Parameters: status.Parameters, Labels: status.Labels, Annotations: status.Annotations}))}
+		return []command.Change{create(persistent.With(former, persistent.Status{
+			Place: status.Former[0].Place, Kept: status.Former[0].Kept,
+			Parameters: status.Parameters, Labels: status.Labels, Annotations: status.Annotations, NamespaceUID: status.NamespaceUID,
+		}))}
 	}
 	status.Former = status.Former[1:]
 	return v.saveStatus()

@@ -60,6 +60,8 @@ func (v *volume) acceptRequest() []command.Change {
 		return v.finishJob(fmt.Errorf("disk %s on node %s belongs to a volume: only orphaned data can be adopted", job.Disk, job.Node))
 	case job.Verb == persistent.Adopt:
 		job.Next, job.Filled = persistent.Place{Node: job.Node, Disk: job.Disk}, true
+	case job.Verb == persistent.Undelete:
+		job.Next.Node = job.Node
 	default:
 		return v.finishJob(fmt.Errorf("the annotation %s contains an unknown request: use \"troupe volume\" to set it", persistent.RequestAnnotation))
 	}
@@ -69,6 +71,9 @@ func (v *volume) acceptRequest() []command.Change {
 // advanceJob performs the job's next step.
 func (v *volume) advanceJob() []command.Change {
 	job := v.status.Job
+	if job.Verb == persistent.Undelete {
+		return v.advanceUndelete(job)
+	}
 	if r := persistent.RequestOf(v.pv); r == nil || r.ID != job.ID {
 		return v.finishJob(errors.New("the request was canceled"))
 	}
@@ -284,11 +289,11 @@ func (v *volume) switchDisk() []command.Change {
 	if job.Verb == persistent.Move {
 		v.discard(status.Place)
 	} else if status.Disk != "" && !job.Missing {
-		status.Former = append(status.Former, status.Place)
+		v.keep(status.Place, keptReason(job.Verb, status.Annotations))
 	}
 	switch {
 	case job.Verb.Replaces() && !status.Copied.IsZero(): // it may hold newer data
-		status.Former = append(status.Former, status.Copy)
+		v.keep(status.Copy, keptCopyReason(job.Verb, status.Annotations))
 		fallthrough
 	case job.Next == status.Copy:
 		v.forgetCopy()
@@ -324,6 +329,8 @@ func (v *volume) finishJob(failed error) []command.Change {
 		outcomeEvent = v.event(corev1.EventTypeNormal, "Moved", "The volume was moved to node %s", status.Node)
 	case job.Verb == persistent.Adopt:
 		outcomeEvent = v.event(corev1.EventTypeNormal, "Adopted", "The volume now uses disk %s on node %s", status.Disk, status.Node)
+	case job.Verb == persistent.Undelete:
+		outcomeEvent = v.event(corev1.EventTypeNormal, "Undeleted", "The PVC's deletion was undone, and its data is on node %s", status.Node)
 	case job.Verb == persistent.Import:
 		outcomeEvent = v.event(corev1.EventTypeNormal, "Imported", "User %q imported the volume's data on node %s", job.Upload.User, status.Node)
 	case job.Verb == persistent.Restore:

@@ -134,6 +134,8 @@ func (v *volume) steps() []step {
 		return []step{v.retainFormerDisk}
 	case v.status.Job != nil && v.status.Job.Verb == persistent.BackUp && v.claim != nil: // it must not delay the standby copy
 		return append([]step{v.advanceJob}, v.boundSteps()...)
+	case v.status.Handover.Job != "":
+		return []step{v.completeHandover}
 	case v.status.Job != nil: // a request, such as a move or a restore, is in progress
 		return []step{v.advanceJob}
 	case persistent.RequestOf(v.pv) != nil:
@@ -218,10 +220,11 @@ func (v *volume) failureEvent(kind taskKind, err error) command.Change {
 
 // recordClaimMetadata copies to the status what an undelete needs of the PVC, and notes a change of the backup schedule.
 func (v *volume) recordClaimMetadata() []command.Change {
-	status, options := &v.status, volumepolicy.OptionsIn(v.claim.Annotations)
+	status, options := &v.status, volumepolicy.RecordedAnnotations(v.claim.Annotations)
 	v.retentionCountedTo = time.Time{}
-	noRetention := status.Trimmed.IsZero() && status.Retention.Elapsed == 0
-	if maps.Equal(status.Labels, v.claim.Labels) && maps.Equal(status.Annotations, options) && noRetention {
+	noRetention := status.Trimmed.IsZero() && status.Retention.Elapsed == 0 && status.Kept.Reason == ""
+	sameMetadata := maps.Equal(status.Labels, v.claim.Labels) && maps.Equal(status.Annotations, options)
+	if sameMetadata && noRetention && status.NamespaceUID == v.namespaceUID() {
 		return nil
 	}
 	for _, name := range []string{"troupe.sh/backup-schedule", "troupe.sh/backup-to"} {
@@ -230,6 +233,7 @@ func (v *volume) recordClaimMetadata() []command.Change {
 		}
 	}
 	status.Labels, status.Annotations, status.Trimmed, status.Retention = v.claim.Labels, options, time.Time{}, persistent.Retention{}
+	status.NamespaceUID, status.Kept = v.namespaceUID(), persistent.Kept{}
 	return v.saveStatus()
 }
 
