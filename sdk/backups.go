@@ -133,11 +133,14 @@ func (c *Client) backupsAt(ctx context.Context, repository, path string) ([]*mes
 	if err != nil {
 		return nil, err
 	}
-	location, node, err := persistent.RepositoryOf(secret, path)
+	location, _, err := persistent.RepositoryOf(secret, path)
 	if err != nil {
 		return nil, classifiedf(ErrInvalid, "%w", err)
 	}
-	return c.On(node).Backups(ctx, location)
+	// The connected server does the work, also for a directory on another node. With the key, it opens the backups
+	// whether or not they have their own password yet.
+	location.Key = persistent.KeyOf(secret)
+	return c.On("").Backups(ctx, location)
 }
 
 // BackupRepository returns the Secret that holds the location and the key of a backup repository.

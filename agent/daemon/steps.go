@@ -92,12 +92,13 @@ func openIdentity(ctx context.Context, s *settings.Settings, cluster *member.Clu
 // controlDeps returns the dependencies of the scheduler and the controllers, which run while this node is
 // the leader.
 func controlDeps(s *settings.Settings, a *agent.Agent, cluster *member.Cluster, state *replica.Replica, keys *credentials.Credentials, images *imageresolver.Service) actors.ControlDeps {
+	passwords := serving.BackupPasswords(s, a, cluster)
 	d := actors.ControlDeps{
 		Seal: state.Sealer.Seal, Patience: s.Timeouts(), Guests: guests.All, CA: keys.CABundle, Signer: keys.Signer(), Admit: a.Admit,
-		Disks: serving.DiskClients(s, cluster), StateBackups: state.StateBackups(), NoLoadBalancer: !s.LoadBalancer, NodeLeases: true,
+		Disks: passwords.Clients, StateBackups: state.StateBackups(), NoLoadBalancer: !s.LoadBalancer, NodeLeases: true,
 		NoEscalation: !s.Escalation, FetchImages: images.Fetch,
 	}
-	d.BackupMaintenance = &backupmaintenance.Config{Maintain: serving.MaintenanceCalls(s, cluster), Locks: state.BackupLocks}
+	d.BackupMaintenance = &backupmaintenance.Config{Maintain: serving.MaintenanceCalls(s, cluster, passwords), Locks: state.BackupLocks}
 	if keys.Store != nil {
 		d.BackupMaintenance.ClusterID = keys.Store.Identity().Cluster
 	}

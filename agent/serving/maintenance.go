@@ -15,11 +15,12 @@ import (
 	"github.com/troupe-sh/troupe/agent/settings"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/disk/passwords"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
 // MaintenanceCalls returns the function with which the leader has a node maintain a backup repository.
-func MaintenanceCalls(s *settings.Settings, cluster *member.Cluster) func(context.Context, string, *messages.MaintainRepository) (*messages.RepositoryMaintained, error) {
+func MaintenanceCalls(s *settings.Settings, cluster *member.Cluster, leader passwords.Leader) func(context.Context, string, *messages.MaintainRepository) (*messages.RepositoryMaintained, error) {
 	return func(ctx context.Context, node string, m *messages.MaintainRepository) (*messages.RepositoryMaintained, error) {
 		conn, err := connectNode(s, cluster, node)
 		if err != nil {
@@ -27,7 +28,9 @@ func MaintenanceCalls(s *settings.Settings, cluster *member.Cluster) func(contex
 		}
 		defer conn.Close()
 		awaitReady(ctx, conn)
-		return messages.NewRepositoryMaintenanceClient(conn).MaintainRepository(ctx, m)
+		return passwords.Call(ctx, leader, m.Repository, passwords.Write, func(r *messages.Repository) (*messages.RepositoryMaintained, error) {
+			return messages.NewRepositoryMaintenanceClient(conn).MaintainRepository(ctx, &messages.MaintainRepository{Repository: r, Cluster: m.Cluster})
+		})
 	}
 }
 

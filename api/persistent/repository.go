@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/troupe-sh/troupe/internal/advice"
+	"github.com/troupe-sh/troupe/internal/backupkey"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -126,23 +127,34 @@ func NoRepository(name string) error {
 
 var errLocation = errors.New("must be /DIRECTORY, NODE:/DIRECTORY or s3:https://HOST/BUCKET[/PREFIX]")
 
-// RepositoryOf returns the location of the backups of a PVC, given as NAMESPACE/NAME. For a directory, it also
-// returns the node.
+// KeyOf returns the key of a repository, which opens all its backups. It must not be sent to a worker node.
+func KeyOf(secret *corev1.Secret) string { return strings.TrimSpace(string(secret.Data[Key])) }
+
+// HasOwnPassword reports whether the backups at a path have a password that is derived from the repository's key. Those
+// that only server nodes open have the key itself.
+func HasOwnPassword(path string) bool { return path != StatePath && path != ImagesPath }
+
+// RepositoryOf returns the location and the password of the backups at a path, such as a PVC's NAMESPACE/NAME. For a
+// directory, it also returns the node.
 func RepositoryOf(secret *corev1.Secret, claim string) (repo *messages.Repository, node string, err error) {
 	value := func(key string) string { return strings.TrimSpace(string(secret.Data[key])) }
 	invalid := func(key string, err error) error {
 		return fmt.Errorf("repository %s: %s: %w", RepositoryName(secret), key, err)
 	}
-	repo = &messages.Repository{Key: value(Key), Root: &messages.RepositoryRoot{Initialized: RepositoryStatusOf(secret).Initialized}}
+	repo = &messages.Repository{Key: KeyOf(secret), Root: &messages.RepositoryRoot{Name: RepositoryName(secret), Initialized: RepositoryStatusOf(secret).Initialized}}
 	if repo.Key == "" {
 		return nil, "", invalid(Key, errors.New("must not be empty: backups are encrypted with it"))
 	}
 	// The leading slash keeps ".." from leaving the repository.
 	claim = path.Clean("/" + claim)
+	repo.Path = strings.TrimPrefix(claim, "/")
+	if HasOwnPassword(repo.Path) {
+		repo.Key = backupkey.Derive(repo.Key, repo.Path)
+	}
 	node, rest, _ := strings.Cut(value(Location), ":") // node is "s3" for a bucket
 	if NodeOf(value(Location)) != "" {
 		repo.Place = &messages.Repository_Folder{Folder: path.Join(rest, claim)}
-		repo.Root.Path = path.Clean(rest)
+		repo.Root.Path, repo.Root.Node = path.Clean(rest), node
 		return repo, node, nil
 	}
 	u, err := url.Parse(rest)

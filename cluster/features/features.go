@@ -24,6 +24,7 @@ type Feature string
 // A feature stays declared when nothing here checks it any more, because older agents do.
 const (
 	AutomaticBackups     Feature = "Troupe/automaticBackups"
+	BackupPasswords      Feature = "Troupe/backupPasswords"
 	CARotation           Feature = "Troupe/caRotation"
 	ClusterImageObjects  Feature = "Troupe/clusterImageObjects"
 	ClusterImages        Feature = "Troupe/clusterImages"
@@ -59,6 +60,7 @@ const (
 // descriptions complete the sentence "Node a does not support ...".
 var descriptions = map[Feature]string{
 	AutomaticBackups:     "daily backups by default",
+	BackupPasswords:      "separate passwords for the backups of each PVC",
 	CARotation:           "CA rotation",
 	ClusterImageObjects:  "ClusterImage objects",
 	ClusterImages:        "cluster images",
@@ -92,7 +94,7 @@ var descriptions = map[Feature]string{
 }
 
 // core are the features that every agent runs. An agent.Feature declares each of the others.
-var core = []Feature{AutomaticBackups, CARotation, CredentialRevocation, DockerCompat, DualStack, DynamicResources, Kubernetes137, NodeDiscovery, NodeTimeouts, PodNetworkCNI, PodRestart, PodStop, RepositoryOptions, SecurityProfiles, StableAddresses, UserNamespaces, VolumeAdoption, VolumeImport, WireGuard, Witness}
+var core = []Feature{AutomaticBackups, BackupPasswords, CARotation, CredentialRevocation, DockerCompat, DualStack, DynamicResources, Kubernetes137, NodeDiscovery, NodeTimeouts, PodNetworkCNI, PodRestart, PodStop, RepositoryOptions, SecurityProfiles, StableAddresses, UserNamespaces, VolumeAdoption, VolumeImport, WireGuard, Witness}
 
 // All returns the features that this version knows.
 func All() []Feature { return slices.Sorted(maps.Keys(descriptions)) }

@@ -44,7 +44,7 @@ var clients = map[string][]string{
 	"sdk":               {"sdk", "messages", "api/persistent", "api/podrestart", "api/rollouts", "internal/backoff", "internal/serverlist"},
 	"api/podrestart":    {"api/podrestart"},
 	"api/rollouts":      {"api/rollouts"},
-	"api/persistent":    {"messages", "internal/advice"},
+	"api/persistent":    {"messages", "internal/advice", "internal/backupkey"},
 	"messages":          {"messages"},
 	"cmd/troupe":        {"cmd/internal", "cmd/troupe/internal", "agent/config", "agent/defaults", "agent/diskspace", "agent/doctor", "deploy", "internal", "sdk", "messages", "api"},
 	"cmd/troupe-keeper": {"internal", "runtime/keeper"},

@@ -1,7 +1,6 @@
 package backupmaintenance
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -41,7 +40,7 @@ func (m *maintainer) call(ctx context.Context, t target) (*messages.RepositoryMa
 	defer unlock()
 	ctx, cancel = context.WithTimeout(ctx, runTimeout)
 	defer cancel()
-	node := cmp.Or(directoryNode, m.nodeForBucket(t))
+	node := m.chooseNode(t, directoryNode)
 	response, err := m.config.Maintain(ctx, node, &messages.MaintainRepository{Repository: repository, Cluster: m.clusterID()})
 	switch s := status.Convert(err); s.Code() {
 	case codes.OK:
@@ -55,8 +54,12 @@ func (m *maintainer) call(ctx context.Context, t target) (*messages.RepositoryMa
 	}
 }
 
-// nodeForBucket prefers the volume's node, which had enough memory for its backups.
-func (m *maintainer) nodeForBucket(t target) string {
+// chooseNode prefers the volume's node, which had enough memory for its backups. No other worker node gets the
+// password, so the leader maintains a directory that is elsewhere.
+func (m *maintainer) chooseNode(t target, directoryNode string) string {
+	if directoryNode != "" && directoryNode != t.volumeNode {
+		return m.node
+	}
 	if n := journal.MustGet[*corev1.Node](m.hub, "", t.volumeNode); n != nil && nodecondition.IsReady(n) {
 		return n.Name
 	}

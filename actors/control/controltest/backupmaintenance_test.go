@@ -91,7 +91,7 @@ func TestMaintenanceSchedule(t *testing.T) {
 				w.Advance(20 * time.Second)
 				w.Fail("control/controllers/backupmaintenance")
 				w.Advance(time.Minute)
-				nodes.expectCalls(w.T, "a:/backups/_cluster/state")
+				nodes.expectCalls(w.T, "leader:/backups/_cluster/state") // the node with the directory gets no key
 			})
 		})
 	}

@@ -66,7 +66,7 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 		}
 	})
 	if err != nil {
-		report = order.Report{Error: describe(err)}
+		report = order.Report{Error: describe(err), WrongKey: errors.Is(err, order.ErrWrongKey)}
 	}
 	return send(report)
 }
@@ -75,6 +75,9 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 func execute(ctx context.Context, o order.Order, askAgent func(order.Report) error) (report order.Report, err error) {
 	if o.Verb == order.Verify {
 		return verify(ctx, o)
+	}
+	if o.Verb == order.Convert {
+		return convert(ctx, o)
 	}
 	ctx, uploads := withUploads(ctx)
 	defer uploads.discard(ctx)
@@ -86,7 +89,7 @@ func execute(ctx context.Context, o order.Order, askAgent func(order.Report) err
 		return report, nil
 	}
 	if errors.Is(err, repo.ErrInvalidPassword) {
-		return report, errWrongKey
+		return report, order.ErrWrongKey
 	}
 	if err != nil {
 		return report, fmt.Errorf("open the repository: %w", err)

@@ -14,6 +14,7 @@ import (
 	"github.com/kopia/kopia/repo/content"
 	"github.com/kopia/kopia/repo/format"
 
+	"github.com/troupe-sh/troupe/internal/backupkey"
 	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
 )
 
@@ -25,6 +26,9 @@ func openRepository(ctx context.Context, o order.Order) (repo.Repository, error)
 	direct, err := storageOf(ctx, o)
 	if err != nil {
 		return nil, err
+	}
+	if !mayWrite(o) {
+		direct = forReading(direct, o.Format)
 	}
 	storage := newBufferedStorage(direct)
 	err = storage.GetBlob(ctx, format.KopiaRepositoryBlobID, 0, -1, &buffer{})
@@ -38,8 +42,15 @@ func openRepository(ctx context.Context, o order.Order) (repo.Repository, error)
 	if err != nil {
 		return nil, err
 	}
-	return repo.Open(ctx, config, o.Key, &repo.Options{DisableRepositoryLog: true})
+	options := &repo.Options{DisableRepositoryLog: true}
+	r, err := repo.Open(ctx, config, o.Key, options)
+	if errors.Is(err, repo.ErrInvalidPassword) { // o.Key can be the key of the location
+		return repo.Open(ctx, config, backupkey.Derive(o.Key, o.Repository), options)
+	}
+	return r, err
 }
+
+func mayWrite(o order.Order) bool { return mayInitialize(o) || o.Verb == order.Maintain }
 
 func mayInitialize(o order.Order) bool {
 	return o.Verb == order.BackUp || o.Verb == order.Verify && !o.ReadOnly
@@ -63,10 +74,9 @@ func initialize(ctx context.Context, storage blob.Storage, o order.Order) error 
 // writeConfig writes the file by which Kopia opens a repository. [repo.Connect] would also derive the key and download
 // the whole index, only to test it.
 func writeConfig(ctx context.Context, storage blob.Storage, o order.Order) (path string, err error) {
-	client := repo.ClientOptions{Hostname: snapshotOwner, Username: snapshotOwner, ReadOnly: !mayInitialize(o)}
+	client := repo.ClientOptions{Hostname: snapshotOwner, Username: snapshotOwner, ReadOnly: !mayWrite(o)}
 	if o.Verb == order.Maintain {
 		client.Hostname = clusterHostPrefix + o.Cluster
-		client.ReadOnly = false
 	}
 	text, err := json.Marshal(repo.LocalConfig{
 		Storage: new(storage.ConnectionInfo()), ClientOptions: client.ApplyDefaults(ctx, ""),

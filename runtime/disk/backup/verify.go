@@ -18,8 +18,6 @@ import (
 	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
 )
 
-var errWrongKey = errors.New("the backups there are encrypted with another key: add the repository with that key in --key-file, or choose an empty location")
-
 const (
 	// keyTries is how many repositories a key is tried on. Earlier releases allowed several
 	// keys at one location, and each try takes a key derivation.
@@ -29,7 +27,7 @@ const (
 )
 
 // verify checks that a backup location is usable with the key of o. A location is a directory or bucket prefix
-// with one Kopia repository per PVC. Unless o is read-only, verify also initializes the repository o.Path below
+// with one Kopia repository per PVC. Unless o is read-only, verify also initializes the repository o.Repository below
 // it, which is for the cluster state. It reports that repository's backups.
 func verify(ctx context.Context, o order.Order) (report order.Report, err error) {
 	// For a directory, the order already lists the repositories. A bucket has to be searched.
@@ -46,7 +44,7 @@ func verify(ctx context.Context, o order.Order) (report order.Report, err error)
 	if err := checkKey(ctx, o, found); err != nil {
 		return report, err
 	}
-	stateOrder := orderForRepository(o, o.Path)
+	stateOrder := orderForRepository(o, o.Repository)
 	if !o.ReadOnly && o.Bucket != nil { // the agent has probed a directory itself
 		if err := probe(ctx, stateOrder); err != nil {
 			return report, fmt.Errorf("%w: %w", order.ErrNotWritable, err)
@@ -69,6 +67,7 @@ func verify(ctx context.Context, o order.Order) (report order.Report, err error)
 
 // orderForRepository returns o for the repository at a path below the location.
 func orderForRepository(o order.Order, path string) order.Order {
+	o.Repository = path
 	if o.Bucket == nil {
 		o.URL += "/" + path
 		return o
@@ -87,7 +86,7 @@ func checkKey(ctx context.Context, o order.Order, repositories []string) (failed
 		case err == nil:
 			return r.Close(ctx)
 		case errors.Is(err, repo.ErrInvalidPassword):
-			failed = errWrongKey
+			failed = order.ErrWrongKey
 		case failed == nil:
 			failed = fmt.Errorf("open the backups of %s: %w", path, err)
 		}

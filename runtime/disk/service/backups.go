@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -23,9 +25,12 @@ import (
 
 // ListBackups implements [messages.DisksServer].
 func (s *Server) ListBackups(ctx context.Context, r *messages.Repository) (*messages.BackupList, error) {
-	if _, err := os.Stat(r.GetFolder()); r.GetFolder() != "" && errors.Is(err, os.ErrNotExist) {
-		// A missing directory has no backups, unless its disk is merely not mounted.
-		return &messages.BackupList{}, toStatus(checkMounted(r.GetFolder(), r.GetRoot()))
+	r, err := s.reachExisting(ctx, r, messages.TicketUse_TICKET_USE_READ)
+	if status.Code(err) == codes.NotFound {
+		return &messages.BackupList{}, nil
+	}
+	if err != nil {
+		return nil, err
 	}
 	report, err := s.runBackupProcess(ctx, r, order.Order{Verb: order.List}, nil)
 	return &messages.BackupList{Backups: backupsOf(report)}, toStatus(err)
@@ -141,6 +146,7 @@ func (s *Server) runBackupProcess(ctx context.Context, r *messages.Repository, o
 	}
 	o.Root, o.Initialized = r.GetRoot().GetPath(), r.GetRoot().GetInitialized()
 	o.Key, o.Bucket = r.GetKey(), r.GetBucket()
+	o.Repository, o.Format = pathOf(r), r.GetFormat()
 	if o.Bucket == nil {
 		// The repository is a directory, on this node or another. troupe-backup reaches it through a loopback URL.
 		if o.URL, err = s.serveRepository(ctx, r, o.Verb, fail); err != nil {
@@ -180,6 +186,9 @@ func runProtocol(ctx context.Context, encoder *json.Encoder, decoder *json.Decod
 	exchange := func(message any) error {
 		if encoder.Encode(message) != nil || readReport(ctx, decoder, &report) != nil {
 			return errNoResult
+		}
+		if report.WrongKey {
+			return order.ErrWrongKey
 		}
 		if report.Error != "" {
 			return errors.New(report.Error)

@@ -61,19 +61,23 @@ func (s *maintenanceServer) MaintainRepository(ctx context.Context, m *messages.
 	if err := errors.Join(s.checkClock(ctx), s.checkSteps()); err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
-	if _, err := os.Stat(filepath.Join(dir, formatFile)); dir != "" && errors.Is(err, os.ErrNotExist) {
-		return &messages.RepositoryMaintained{}, toStatus(checkMounted(dir, m.Repository.Root))
+	r, err := s.disks.reachExisting(ctx, m.Repository, messages.TicketUse_TICKET_USE_MAINTAIN)
+	if status.Code(err) == codes.NotFound {
+		return &messages.RepositoryMaintained{}, nil
+	}
+	if err != nil {
+		return nil, err
 	}
 	facts, err := s.facts(ctx)
 	if err != nil {
 		return nil, toStatus(err)
 	}
 	o := order.Order{Verb: order.Maintain, Cluster: m.Cluster, MemoryLimit: max(facts.MemoryFree/2, minMaintenanceMemory)}
-	report, err := s.disks.runBackupProcess(ctx, m.Repository, o, nil)
+	report, err := s.disks.runBackupProcess(ctx, r, o, nil)
 	if err == nil && report.Maintained == nil {
 		err = errors.New("troupe-backup is from an older release: restart the agent")
 	}
-	if dir != "" && report.Maintained.GetSkipped() == "" { // another owner could be listing the directories
+	if r.GetFolder() != "" && report.Maintained.GetSkipped() == "" { // another owner could be listing the directories
 		removeLeftovers(dir)
 	}
 	return report.Maintained, toStatus(err)

@@ -10,7 +10,6 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"strings"
 
 	"github.com/troupe-sh/troupe/internal/atomicfile"
 	"github.com/troupe-sh/troupe/messages"
@@ -45,28 +44,48 @@ func checkMounted(dir string, root *messages.RepositoryRoot) error {
 // VerifyRepository implements [messages.DisksServer]. It checks that a backup location is accessible with the
 // given key, and lists the backups of the cluster state there.
 func (s *Server) VerifyRepository(ctx context.Context, m *messages.VerifyRepository) (_ *messages.RepositoryVerified, err error) {
-	r, root := m.GetRepository(), m.GetRepository().GetRoot()
-	o := order.Order{Verb: order.Verify, ReadOnly: m.ReadOnly}
-	// The repository's path relative to the location. Only one of the directory and the bucket is set.
-	fullPath := r.GetFolder() + r.GetBucket().GetPrefix()
-	o.Path = strings.Trim(strings.TrimPrefix(fullPath, root.GetPath()), "/")
-	if dir := r.GetFolder(); dir != "" {
-		if o.Found, err = findRepositories(root); err != nil {
-			return nil, toStatus(err)
+	r, o := m.GetRepository(), order.Order{Verb: order.Verify, ReadOnly: m.ReadOnly}
+	use := messages.TicketUse_TICKET_USE_VERIFY
+	if m.ReadOnly {
+		use = messages.TicketUse_TICKET_USE_VERIFY_READ_ONLY
+	}
+	// A directory's whole location is served, so that troupe-backup can try the key on the repositories in it.
+	switch {
+	case s.isElsewhere(r):
+		if r, err = s.withTicket(ctx, r, use); err != nil {
+			return nil, err
 		}
-		if m.ReadOnly && len(o.Found) == 0 {
-			return nil, toStatus(order.ErrEmpty)
+		if r.GetTicket().Use != use {
+			return nil, toStatus(fmt.Errorf("node %s runs an older release: upgrade it first", r.Root.Node))
 		}
-		if !m.ReadOnly {
-			if err := probeDirectory(dir); err != nil {
-				return nil, toStatus(fmt.Errorf("%w: %w", order.ErrNotWritable, err))
-			}
+		o.Found = r.GetTicket().Repositories
+	case r.GetFolder() != "":
+		if o.Found, err = checkLocation(r.GetFolder(), r.Root, use); err != nil {
+			return nil, err
 		}
-		// Serve the whole location, so that troupe-backup can try the key on the repositories in it.
-		r = &messages.Repository{Key: r.Key, Place: &messages.Repository_Folder{Folder: root.GetPath()}}
+		r = &messages.Repository{Key: r.Key, Path: pathOf(r), Place: &messages.Repository_Folder{Folder: r.GetRoot().GetPath()}}
 	}
 	report, err := s.runBackupProcess(ctx, r, o, nil)
 	return &messages.RepositoryVerified{Created: report.Created, StateBackups: backupsOf(report)}, toStatus(err)
+}
+
+// checkLocation is the part of a directory's verification that needs no key. dir is for the cluster state. It returns
+// the paths of the repositories at the location, or a gRPC status.
+func checkLocation(dir string, root *messages.RepositoryRoot, use messages.TicketUse) ([]string, error) {
+	found, err := findRepositories(root)
+	if err != nil {
+		return nil, toStatus(err)
+	}
+	if use == messages.TicketUse_TICKET_USE_VERIFY_READ_ONLY {
+		if len(found) == 0 {
+			return nil, toStatus(order.ErrEmpty)
+		}
+		return found, nil
+	}
+	if err := probeDirectory(dir); err != nil {
+		return nil, toStatus(fmt.Errorf("%w: %w", order.ErrNotWritable, err))
+	}
+	return found, nil
 }
 
 // probeDirectory creates dir, writes a file to its disk, reads it back and deletes it.

@@ -60,7 +60,7 @@ type location struct {
 // newLocation returns a repository with the encryption key "key". at is "node:DIRECTORY" or "s3:URL".
 func newLocation(t *testing.T, at string) location {
 	state := &fixedState{[]byte("objects")}
-	s := New(Config{Program: os.Executable, RunDir: t.TempDir(), State: state, Log: slog.New(slog.NewTextHandler(t.Output(), nil))})
+	s := New(Config{Node: "node", Program: os.Executable, RunDir: t.TempDir(), State: state, Log: slog.New(slog.NewTextHandler(t.Output(), nil))})
 	return location{t, s, state, &corev1.Secret{Data: map[string][]byte{persistent.Location: []byte(at), persistent.Key: []byte("key")}}}
 }
 

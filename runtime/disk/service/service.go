@@ -21,6 +21,7 @@ import (
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/disk"
+	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
 	"github.com/troupe-sh/troupe/runtime/disk/mirror"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
@@ -77,6 +78,9 @@ func toStatus(err error) error {
 	switch {
 	case err == nil:
 		return nil
+	case errors.Is(err, order.ErrWrongKey):
+		detailed, _ := status.New(code, err.Error()).WithDetails(&messages.WrongRepositoryKey{}) // fails only for the code OK
+		return detailed.Err()
 	case errors.Is(err, tree.ErrNoRoom):
 		code = codes.ResourceExhausted
 	case errors.Is(err, errRolledBack):

@@ -78,8 +78,12 @@ func (s *Server) saveState(ctx context.Context, dir string) error {
 
 // FetchState implements [messages.DisksServer].
 func (s *Server) FetchState(m *messages.FetchState, to grpc.ServerStreamingServer[messages.SnapshotPart]) error {
+	from, err := s.reachExisting(to.Context(), m.From, messages.TicketUse_TICKET_USE_READ)
+	if err != nil {
+		return err
+	}
 	return toStatus(withTempDir(s.config.RunDir, func(dir string) error {
-		if _, err := s.runBackupProcess(to.Context(), m.From, order.Order{Verb: order.Restore, Path: dir, Claim: "state", Backup: m.Backup}, nil); err != nil {
+		if _, err := s.runBackupProcess(to.Context(), from, order.Order{Verb: order.Restore, Path: dir, Claim: "state", Backup: m.Backup}, nil); err != nil {
 			return err
 		}
 		files, err := os.OpenRoot(dir) // a link in the backup must not lead to the host's files

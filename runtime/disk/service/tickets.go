@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/messages"
-	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
 )
 
 // ticketPath is the URL path prefix of other nodes' requests. The ticket's secret follows it.
@@ -32,19 +31,19 @@ type tickets struct {
 
 // CreateTicket implements [messages.DisksServer].
 func (s *Server) CreateTicket(_ context.Context, m *messages.CreateTicket) (*messages.Ticket, error) {
-	secret := rand.Text()
+	issued := &messages.Ticket{Node: s.config.Node, Secret: rand.Text()}
 	t := &ticket{holder: m.Holder, lastUsed: time.Now(), handler: s.copyReceiver(m.GetDisk())}
 	if m.GetFolder() != "" {
 		var err error
-		if t.handler, err = webdavHandler(m.GetFolder(), m.GetRoot(), ticketPath+secret, order.BackUp); err != nil {
-			return nil, toStatus(err)
+		if t.handler, err = serveDirectory(m, issued); err != nil {
+			return nil, err
 		}
 	}
 	s.tickets.mu.Lock()
 	defer s.tickets.mu.Unlock()
 	maps.DeleteFunc(s.tickets.bySecret, func(_ string, t *ticket) bool { return time.Since(t.lastUsed) > ticketIdleTimeout })
-	s.tickets.bySecret[secret] = t
-	return &messages.Ticket{Node: s.config.Node, Secret: secret}, nil
+	s.tickets.bySecret[issued.Secret] = t
+	return issued, nil
 }
 
 // find returns the handler of a ticket and postpones its expiry. It returns nil unless the ticket is valid and

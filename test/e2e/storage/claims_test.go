@@ -14,6 +14,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/internal/backupkey"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
 )
@@ -226,6 +227,8 @@ func (s volumeHost) checkBackups(dir string) {
 	words := strings.Fields(s.Troupe("volume", "repository", "default", dir))
 	s.expectFailure("has no backup of PVC default/"+name, "volume", "restore", name)
 	s.t.Log(s.Troupe("volume", "backup", name))
+	s.waitOutput(words[len(words)-1], "volume", "repository", "default", "--show-key")
+	s.waitOutput(backupkey.Derive(words[len(words)-1], "default/"+name), "volume", "repository", "default", "--show-key", "--of", name)
 	s.waitPodOutput("spoilt", pod, "test ! -e /data/hooks && touch /data/busy && echo spoilt | tee /data/name")
 	s.expectFailure("troupe.sh/before-backup in container c", "volume", "backup", name)
 

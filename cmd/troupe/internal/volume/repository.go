@@ -31,12 +31,14 @@ import (
 type repositoryOptions struct {
 	keyFile, caFile        string
 	readOnly, reinitialize bool
+	showKey                bool
+	of                     string
 }
 
 func (v *volumes) newRepository() *cobra.Command {
 	var o repositoryOptions
 	cmd := &cobra.Command{
-		Use:     "repository [NAME LOCATION]",
+		Use:     "repository [NAME [LOCATION]]",
 		Aliases: []string{"repositories"},
 		Short:   "List, add or update backup repositories",
 		Long: templates.LongDesc(`
@@ -54,6 +56,9 @@ func (v *volumes) newRepository() *cobra.Command {
 			its key. The location is verified first: a file is written and read back, and the key must
 			decrypt any existing backups.
 
+			--show-key prints the key again. Each PVC's backups have a password of their own, which is derived
+			from the key. With --of, the command prints that password, for Kopia's CLI.
+
 			S3 keys are taken from AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN. If these
 			are not set, each node uses its own credentials from the default AWS credential chain.`),
 		Example: templates.Examples(`
@@ -65,8 +70,18 @@ func (v *volumes) newRepository() *cobra.Command {
 			troupe volume repository offsite s3:https://s3.example.com/bucket/troupe
 
 			# In a new cluster, add the repository of the old cluster to restore from it
-			troupe volume repository default /srv/backups --key-file key.txt`),
+			troupe volume repository default /srv/backups --key-file key.txt
+
+			# Print the key, and the password of the PVC data
+			troupe volume repository default --show-key
+			troupe volume repository default --show-key --of data`),
 		RunE: v.run(func(ctx context.Context, args []string) error {
+			if o.showKey {
+				return v.showKey(ctx, args, o.of)
+			}
+			if o.of != "" {
+				return errors.New("--of needs --show-key")
+			}
 			switch len(args) {
 			case 0:
 				return v.listRepositories(ctx)
@@ -80,6 +95,8 @@ func (v *volumes) newRepository() *cobra.Command {
 	cmd.Flags().StringVar(&o.caFile, "ca-file", "", "PEM file with the CA certificates of the S3 endpoint (default the CAs that each node trusts)")
 	cmd.Flags().BoolVar(&o.readOnly, "read-only", false, "Only restore from this repository; nothing is written to it")
 	cmd.Flags().BoolVar(&o.reinitialize, "reinitialize", false, "Start an empty repository at a location whose backups are gone")
+	cmd.Flags().BoolVar(&o.showKey, "show-key", false, "Print the key of the repository NAME")
+	cmd.Flags().StringVar(&o.of, "of", "", "With --show-key, print the password of this PVC's backups instead, as NAME or NAMESPACE/NAME")
 	return cmd
 }
 
@@ -190,17 +207,17 @@ func addCACertificates(s *corev1.Secret, file string) error {
 	return err
 }
 
-// verifyRepository has a node check the location and key of s, and returns the status to store.
+// verifyRepository has the connected server check the location and key of s, and returns the status to store.
 // Adding an existing repository again makes its state backup due, unless it has only other clusters' snapshots.
 func (v *volumes) verifyRepository(ctx context.Context, s *corev1.Secret, o repositoryOptions, isNew bool) (status persistent.RepositoryStatus, err error) {
-	r, node, err := persistent.RepositoryOf(s, persistent.StatePath)
+	r, _, err := persistent.RepositoryOf(s, persistent.StatePath)
 	if err != nil {
 		return status, err
 	}
 	defer output.Await(v.ErrOut, "a node to write and read a test file at %s", persistent.LocationOf(s))()
 	verifying, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	verified, err := v.client.On(node).VerifyRepository(verifying, &messages.VerifyRepository{Repository: r, ReadOnly: o.readOnly})
+	verified, err := v.client.VerifyRepository(verifying, &messages.VerifyRepository{Repository: r, ReadOnly: o.readOnly})
 	if err != nil {
 		return status, err
 	}

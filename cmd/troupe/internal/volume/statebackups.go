@@ -138,11 +138,11 @@ func (v *volumes) restoreState(ctx context.Context, repository, id string, skipI
 	if err != nil {
 		return err
 	}
-	from, node, err := persistent.RepositoryOf(secret, persistent.StatePath)
+	from, _, err := persistent.RepositoryOf(secret, persistent.StatePath)
 	if err != nil {
 		return err
 	}
-	all, err := v.client.On(node).Backups(ctx, from)
+	all, err := v.client.Backups(ctx, from)
 	if err != nil {
 		return err
 	}
@@ -157,8 +157,8 @@ func (v *volumes) restoreState(ctx context.Context, repository, id string, skipI
 	asOf := b.Moment.AsTime().Local().Format(time.DateTime)
 	fmt.Fprintf(v.ErrOut, "Replacing all objects with those of backup %s: all changes since %s are lost.\n", b.Id, asOf)
 	var snapshot bytes.Buffer
-	stop := v.followState(ctx, "fetching", "state", node)
-	keys, err := v.client.On(node).FetchState(ctx, from, b.Id, &snapshot)
+	stop := v.followState(ctx, "fetching", "state", "")
+	keys, err := v.client.FetchState(ctx, from, b.Id, &snapshot)
 	stop()
 	if err != nil {
 		return err

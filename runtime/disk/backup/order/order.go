@@ -20,7 +20,8 @@ const (
 	BackUp  Verb = "backup"
 	Restore Verb = "restore"
 	List    Verb = "list"
-	Verify  Verb = "verify" // URL is the location, and Path the repository to initialize below it
+	Verify  Verb = "verify"  // URL is the location, and Repository is initialized below it
+	Convert Verb = "convert" // change the password from Key to the one that is derived from it
 
 	Maintain Verb = "maintain"
 )
@@ -31,23 +32,27 @@ var (
 	ErrVanished = errors.New(`held backups and now has none: mount its disk or put the backups back; ` +
 		`to start with an empty repository, run "troupe volume repository NAME LOCATION --reinitialize"`)
 	ErrEmpty       = errors.New("it holds no backups to restore from: check the path, and that its disk is mounted")
+	ErrWrongKey    = errors.New("the backups there are encrypted with another key: add the repository with that key in --key-file, or choose an empty location")
 	ErrNotWritable = errors.New("it is not writable (add --read-only to use it only for restores)")
 )
 
 // Order is a request to troupe-backup. Closing standard input cancels it.
 type Order struct {
 	Verb    Verb
-	Key     string           // the repository's encryption password
+	Key     string           // the repository's password, or the key from which that is derived
 	URL     string           // of a directory that is served by WebDAV
 	Bucket  *messages.Bucket // the alternative to URL
 	Private string           // an empty in-memory directory for Kopia's configuration
+
+	Repository string // its path below the location
+	Format     []byte // as in [messages.Repository]
 
 	ReportProgress bool // an older agent would take a report of progress for the result
 
 	Root        string   // the prefix of the location in Bucket
 	Initialized bool     // the location must hold backups
 	Found       []string // the repositories below URL, for Verify
-	ReadOnly    bool     // Verify writes nothing
+	ReadOnly    bool     // Verify and Convert write nothing
 
 	Path    string       // of the volume's files
 	Scratch tree.Scratch // where to spool files while the pods are paused
@@ -92,6 +97,9 @@ type Report struct {
 	Backups []Backup // all backups, or the one that was written or restored
 	Sent    int64    // bytes transferred
 	Created bool     // Verify found an empty location
+
+	WrongKey bool   // Error is ErrWrongKey
+	Format   []byte // as in [messages.RepositoryConverted]
 
 	Maintained *messages.RepositoryMaintained
 }
