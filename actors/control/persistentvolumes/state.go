@@ -152,7 +152,7 @@ func (v *volume) steps() []step {
 
 // boundSteps returns the steps that maintain a volume with a PVC.
 func (v *volume) boundSteps() []step {
-	return []step{v.recordClaimMetadata, v.findDisk, v.activateFailover, v.verifyStandby, v.failOver, v.recordDiskSize, v.grow, v.maintainStandby, v.removeDiscardedDisks}
+	return []step{v.recordClaimMetadata, v.findDisk, v.activateFailover, v.verifyStandby, v.failOver, v.recordDiskSize, v.reserveSpace, v.grow, v.maintainStandby, v.removeDiscardedDisks}
 }
 
 // saveStatus returns the write of v.status to the PersistentVolume, followed by more.
