@@ -4,10 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
+	"github.com/kopia/kopia/repo"
 	"github.com/kopia/kopia/repo/blob"
 	"github.com/kopia/kopia/repo/format"
+	"github.com/kopia/kopia/snapshot"
 
 	"github.com/troupe-sh/troupe/internal/backupkey"
 	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
@@ -31,21 +35,8 @@ func convert(ctx context.Context, o order.Order) (order.Report, error) {
 		}
 		s.blobs[id] = data.Bytes()
 	}
-	decrypt := func() (*format.Manager, error) {
-		return format.NewManager(ctx, s, "", format.DefaultRepositoryBlobCacheDuration, o.Key, time.Now)
-	}
-	changed := []blob.ID{format.KopiaBlobCfgBlobID, format.KopiaRepositoryBlobID} // the format blob completes the change
-	m, err := decrypt()
-	if errors.Is(err, format.ErrInvalidPassword) || errors.Is(err, blob.ErrBlobNotFound) {
-		return order.Report{}, nil
-	}
-	if err != nil { // an interrupted conversion has already changed the blob configuration
-		s.blobs[format.KopiaBlobCfgBlobID], changed = nil, changed[1:]
-		if m, err = decrypt(); err != nil {
-			return order.Report{}, err
-		}
-	}
-	if err := m.ChangePassword(ctx, backupkey.Derive(o.Key, o.Repository)); err != nil {
+	changed, err := changePassword(ctx, s, o)
+	if err != nil || len(changed) == 0 {
 		return order.Report{}, err
 	}
 	if o.ReadOnly {
@@ -57,6 +48,72 @@ func convert(ctx context.Context, o order.Order) (order.Report, error) {
 		}
 	}
 	return order.Report{Format: s.blobs[format.KopiaRepositoryBlobID]}, nil
+}
+
+// changePassword encrypts the blobs of s anew, and returns those to store. The format blob is last, and completes the change.
+func changePassword(ctx context.Context, s *overlay, o order.Order) (changed []blob.ID, err error) {
+	changed = []blob.ID{format.KopiaBlobCfgBlobID, format.KopiaRepositoryBlobID}
+	decrypt := func() (*format.Manager, error) {
+		return format.NewManager(ctx, s, "", format.DefaultRepositoryBlobCacheDuration, o.Key, time.Now)
+	}
+	m, decryptErr := decrypt()
+	if errors.Is(decryptErr, format.ErrInvalidPassword) || errors.Is(decryptErr, blob.ErrBlobNotFound) {
+		return nil, nil
+	}
+	password := backupkey.Derive(o.Key, o.Repository)
+	unused, err := isUnused(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	if unused { // nothing shows whose keys these are, so it gets new ones
+		s.blobs[format.KopiaBlobCfgBlobID], s.blobs[format.KopiaRepositoryBlobID] = nil, nil
+		return changed, repo.Initialize(ctx, s, newRepositoryOptions(), password)
+	}
+	if err := checkOrigin(ctx, o, s.blobs[format.KopiaRepositoryBlobID]); err != nil {
+		return nil, err
+	}
+	if decryptErr != nil { // an interrupted conversion has already changed the blob configuration
+		s.blobs[format.KopiaBlobCfgBlobID], changed = nil, changed[1:]
+		if m, err = decrypt(); err != nil {
+			return nil, err
+		}
+	}
+	return changed, m.ChangePassword(ctx, password)
+}
+
+// isUnused reports whether a repository has only been initialized, as by a first backup that failed. It distrusts a
+// listing that omits the format blob, and asks by name for what a used repository has.
+func isUnused(ctx context.Context, r blob.Reader) (bool, error) {
+	for _, id := range maintenanceRecords {
+		if _, err := r.GetMetadata(ctx, id); !errors.Is(err, blob.ErrBlobNotFound) {
+			return false, err
+		}
+	}
+	all, err := blob.ListAllBlobs(ctx, r, "")
+	ids := blob.IDsFromMetadata(all)
+	hasData := slices.ContainsFunc(ids, func(id blob.ID) bool { return isPack(id) || hasPrefix(id, indexPrefix) })
+	return !hasData && slices.Contains(ids, format.KopiaRepositoryBlobID), err
+}
+
+// checkOrigin fails unless the keys in formatBlob decrypt a backup that was made for the path of o. A node can write to
+// its PVC's repository. If it copied the format blob of the cluster state there, a conversion would give it those keys.
+func checkOrigin(ctx context.Context, o order.Order, formatBlob []byte) error {
+	o.Verb, o.Format = order.List, formatBlob
+	r, err := openRepository(ctx, o)
+	if err != nil {
+		return fmt.Errorf("open the repository: %w", err)
+	}
+	defer func() { _ = r.Close(ctx) }() // it was only read
+	all, err := snapshots(ctx, r)
+	switch {
+	case err != nil:
+		return fmt.Errorf("list the backups: %w", err)
+	case len(all) == 0:
+		return fmt.Errorf("%s in the repository holds no complete backup: finish copying it, or move it away", o.Repository)
+	case slices.ContainsFunc(all, func(m *snapshot.Manifest) bool { return m.Source.Path == "/"+o.Repository }):
+		return nil
+	}
+	return fmt.Errorf("%s in the repository holds the backups of %q: move it to that name", o.Repository, strings.TrimPrefix(all[0].Source.Path, "/"))
 }
 
 // forReading returns s for an operation that writes nothing. That works at any point of a conversion, and with the

@@ -308,6 +308,27 @@ func TestFirstRunChangesNothing(t *testing.T) {
 	u.expectBackups()
 }
 
+// Another program has advanced the epochs. The first run's listing omits a blob of the epoch that is due for compaction.
+func TestCompactionWaitsForASecondListing(t *testing.T) {
+	t.Parallel()
+	u := newUnreliableRepository(t, 6)
+	u.beginWithoutInventory()
+	u.changeAndBackUp()
+	older := u.store.names("x")
+	u.changeAndBackUp()
+	must.Succeed(t, u.store.PutBlob(t.Context(), "xe2", payload("epoch-marker"), blob.PutOptions{}))
+	u.mustMaintainAfter(day, func(id blob.ID) bool { return hasPrefix(id, "xn0_") && !slices.Contains(older, id) })
+	if compacted := u.store.names("xs"); len(compacted) > 0 {
+		t.Errorf("the first run has written %v", compacted)
+	}
+	u.mustMaintainAfter(day, omitNothing)
+	if len(u.store.names("xs0_")) == 0 {
+		t.Error("the second run has not compacted the epoch")
+	}
+	u.beginWithoutInventory()
+	u.expectBackups()
+}
+
 func TestExpiredDataTakesFiveRuns(t *testing.T) {
 	t.Parallel()
 	u := newUnreliableRepository(t, 4)

@@ -66,9 +66,12 @@ func initialize(ctx context.Context, storage blob.Storage, o order.Order) error 
 	if !mayInitialize(o) {
 		return repo.ErrRepositoryNotInitialized
 	}
+	return repo.Initialize(ctx, storage, newRepositoryOptions(), o.Key)
+}
+
+func newRepositoryOptions() *repo.NewRepositoryOptions {
 	// Smaller chunks than Kopia's default, because databases change scattered pages.
-	fresh := &repo.NewRepositoryOptions{BlockFormat: format.ContentFormat{Hash: "BLAKE3-256-128"}, ObjectFormat: format.ObjectFormat{Splitter: "DYNAMIC-1M-BUZHASH"}}
-	return repo.Initialize(ctx, storage, fresh, o.Key)
+	return &repo.NewRepositoryOptions{BlockFormat: format.ContentFormat{Hash: "BLAKE3-256-128"}, ObjectFormat: format.ObjectFormat{Splitter: "DYNAMIC-1M-BUZHASH"}}
 }
 
 // writeConfig writes the file by which Kopia opens a repository. [repo.Connect] would also derive the key and download

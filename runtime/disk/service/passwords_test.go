@@ -17,7 +17,10 @@ import (
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/messages"
+	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
 	"github.com/troupe-sh/troupe/runtime/disk/passwords"
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
+	"github.com/troupe-sh/troupe/runtime/disk/tree/treetest"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
@@ -68,9 +71,11 @@ func TestExistingRepositoryGetsItsOwnPassword(t *testing.T) {
 	var sent []string
 	backUp := func() {
 		t.Helper()
-		must.Get(passwords.Call(t.Context(), leader, own, passwords.Write, func(r *messages.Repository) (*messages.Transfer, error) {
+		must.Get(passwords.Call(t.Context(), leader, own, passwords.Write, func(r *messages.Repository) (*order.Report, error) {
 			sent = append(sent, r.Key)
-			return l.BackUpState(t.Context(), &messages.BackUpState{To: r})
+			o := order.Order{Verb: order.BackUp, Claim: r.Path, Disk: "disk", Path: treetest.MemoryDir(t), Scratch: tree.Scratch{Dir: t.TempDir()}}
+			report, err := l.runBackupProcess(t.Context(), r, o, func(f func(context.Context) error) error { return f(t.Context()) })
+			return &report, toStatus(err)
 		}))(t)
 	}
 	expectBackups := func(want int) {
@@ -106,6 +111,32 @@ func TestExistingRepositoryGetsItsOwnPassword(t *testing.T) {
 			t.Errorf("%s opens %d backups, want 3", key, len(list.Backups))
 		}
 	}
+}
+
+// A node has put the files of the cluster state in the place of its PVC's, to get their keys under its own password.
+func TestConversionRevealsNoOtherKeys(t *testing.T) {
+	t.Parallel()
+	l := newLocation(t, "node:"+t.TempDir())
+	must.Succeed(t, l.backUp(persistent.StatePath, ""))
+	state := l.repositoryAt(persistent.StatePath)
+	convert := func(path string) (*messages.RepositoryConverted, error) {
+		r := l.repositoryAt(path)
+		r.Key = persistent.KeyOf(l.secret)
+		return l.ConvertRepository(t.Context(), &messages.ConvertRepository{Repository: r})
+	}
+	must.Succeed(t, os.CopyFS(l.repositoryAt("default/whole").GetFolder(), os.DirFS(state.GetFolder())))
+	_, err := convert("default/whole")
+	expectError(t, "a copy of everything", err, `holds the backups of "state"`)
+
+	// The format blob alone looks like a repository whose first backup has failed.
+	bare := l.repositoryAt("default/bare")
+	stateFormat := must.Get(os.ReadFile(filepath.Join(state.GetFolder(), formatFile)))(t)
+	must.Succeed(t, os.Mkdir(bare.GetFolder(), 0o700), os.WriteFile(filepath.Join(bare.GetFolder(), formatFile), stateFormat, 0o600))
+	converted := must.Get(convert("default/bare"))(t)
+	must.Succeed(t, l.backUp("default/bare", ""))
+	state.Key, state.Format = bare.Key, converted.Format
+	_, err = l.ListBackups(t.Context(), state)
+	expectError(t, "the state with the converted format blob", err, "decrypt")
 }
 
 // The worker gets only requests for tickets, which have no key.
