@@ -1,6 +1,6 @@
 //go:build integration && long
 
-package compose_test
+package compose
 
 import (
 	"testing"
