@@ -152,6 +152,9 @@ var methodAccess = map[string]access{
 	volumedata.VolumeData_ExportVolume_FullMethodName: users | localRoot,
 	volumedata.VolumeData_ImportVolume_FullMethodName: users | localRoot,
 
+	volumedata.DeletedVolumes_ListKeptData_FullMethodName:  users | localRoot,
+	volumedata.DeletedVolumes_UndeleteClaim_FullMethodName: users | localRoot,
+
 	volumedata.VolumeFiles_MeasureVolumeFiles_FullMethodName: users | localRoot,
 	volumedata.VolumeFiles_RemoveVolumeFiles_FullMethodName:  users | localRoot,
 

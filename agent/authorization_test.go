@@ -42,6 +42,8 @@ func methodsOf(services protoreflect.ServiceDescriptors) (names []string) {
 func TestEachRolesGRPCPermissions(t *testing.T) {
 	perObject := []string{
 		"Agent/GetVersion",
+		"DeletedVolumes/ListKeptData",
+		"DeletedVolumes/UndeleteClaim",
 		"History/ListChanges",
 		"Images/ListClusterImages",
 		"Images/PushImage",

@@ -55,7 +55,8 @@ func keptDataNote(hub *journal.Hub, deletion *request.RequestInfo) string {
 	case "namespaces":
 		for _, claim := range hub.Snapshot().List(api.Claims, deletion.Name) {
 			if keptClaimNote(hub, deletion.Name, claim.Key.Name) != "" {
-				return fmt.Sprintf(`the data of the PVCs in namespace %s is kept: an administrator can list it with "troupe volume ls -n %[1]s -o wide", and free its space with "troupe delete pv NAME"`, deletion.Name)
+				return fmt.Sprintf(`the data of the PVCs in namespace %s is kept: an administrator can recover it with %q, list it with "troupe volume ls -n %[1]s -o wide", and free its space with "troupe delete pv NAME"`,
+					deletion.Name, persistent.UndeleteCommand(deletion.Name, "--all", "--earlier-namespace"))
 			}
 		}
 	case api.Volumes:
@@ -77,16 +78,17 @@ func keptClaimNote(hub *journal.Hub, namespace, name string) string {
 	if !ok || pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != claim.UID { // a PVC can name any volume
 		return ""
 	}
+	undelete := persistent.UndeleteCommand(namespace, name)
 	if retainsData(pv) {
-		return fmt.Sprintf(`the data of PVC %s is kept, because its reclaim policy is Retain: an administrator can free its space with "troupe delete pv %s", then "troupe volume rm-orphan %s/%s"`,
-			claim.Name, pv.Name, status.Node, status.Disk)
+		return fmt.Sprintf(`the data of PVC %s is kept, because its reclaim policy is Retain: %q brings it back, and an administrator can free its space with "troupe delete pv %s", then "troupe volume rm-orphan %s/%s"`,
+			claim.Name, undelete, pv.Name, status.Node, status.Disk)
 	}
 	options, err := volumepolicy.OptionsOf(status.Parameters, nil)
 	if err != nil || options.KeepDeleted == 0 || pv.DeletionTimestamp != nil {
 		return ""
 	}
-	return fmt.Sprintf(`the data of PVC %s is kept for %s: an administrator can free its space with "troupe delete pv %s", or recover it with "troupe volume undelete"`,
-		claim.Name, duration.HumanDuration(options.KeepDeleted), pv.Name)
+	return fmt.Sprintf(`the data of PVC %s is kept for %s: %q brings it back, and an administrator can free its space with "troupe delete pv %s"`,
+		claim.Name, duration.HumanDuration(options.KeepDeleted), undelete, pv.Name)
 }
 
 // statusWithData returns false unless pv is a built-in volume that has a disk.

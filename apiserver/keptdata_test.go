@@ -14,7 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/must"
 )
 
-func TestKeptDataNotesNameTheCommandThatFreesTheSpace(t *testing.T) {
+func TestKeptDataNotesNameTheCommandsThatRecoverAndFreeTheData(t *testing.T) {
 	t.Parallel()
 	const remove, retain = corev1.PersistentVolumeReclaimDelete, corev1.PersistentVolumeReclaimRetain
 	claim := &corev1.PersistentVolumeClaim{
@@ -35,6 +35,9 @@ func TestKeptDataNotesNameTheCommandThatFreesTheSpace(t *testing.T) {
 		{retain, api.Claims, "data", `"troupe delete pv v", then "troupe volume rm-orphan n1/d"`},
 		{remove, "namespaces", "shop", "troupe delete pv NAME"},
 		{remove, "namespaces", "empty", ""},
+		{remove, api.Claims, "data", `"troupe volume undelete -n shop data"`},
+		{retain, api.Claims, "data", `"troupe volume undelete -n shop data"`},
+		{remove, "namespaces", "shop", `"troupe volume undelete -n shop --all --earlier-namespace"`},
 		{retain, api.Volumes, "v", "troupe volume rm-orphan n1/d"},
 		{remove, api.Volumes, "v", ""},
 	} {

@@ -40,7 +40,8 @@ func (c *Client) AdoptVolume(ctx context.Context, namespace, claim string, o Ado
 }
 
 // UndeleteVolume creates a PersistentVolumeClaim for the retained PersistentVolume of a deleted PVC.
-// Under its original name, the PVC also gets back its labels and options.
+// Under its original name, the PVC also gets back its labels and options. It needs an administrator, and can move
+// the data to another namespace. See also [Client.UndeleteClaim].
 func (c *Client) UndeleteVolume(ctx context.Context, namespace, claim, persistentVolume string) error {
 	if err := checkName("PVC", namespace, claim); err != nil {
 		return err
@@ -56,14 +57,7 @@ func (c *Client) UndeleteVolume(ctx context.Context, namespace, claim, persisten
 	if err != nil {
 		return err
 	}
-	pvc := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: claim}, Spec: corev1.PersistentVolumeClaimSpec{
-		AccessModes: volume.Spec.AccessModes, StorageClassName: &volume.Spec.StorageClassName,
-		Resources: corev1.VolumeResourceRequirements{Requests: volume.Spec.Capacity},
-	}}
-	if persistent.ClaimOf(volume) == namespace+"/"+claim {
-		pvc.Labels, pvc.Annotations = status.Labels, status.Annotations
-	}
-	return c.bindClaim(ctx, pvc, volume.Name, func(ctx context.Context) error {
+	return c.bindClaim(ctx, persistent.ClaimFor(volume, status, namespace, claim), volume.Name, func(ctx context.Context) error {
 		_, err := pvClient(c).Modify(ctx, volume.Name, func(pv *corev1.PersistentVolume) error {
 			if !persistent.IsRetained(pv) {
 				return classifiedf(ErrConflict, "volume %s is bound or is being deleted", pv.Name)

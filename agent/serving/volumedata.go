@@ -17,7 +17,7 @@ import (
 // on a server node. That authorizes the user in the PVC's namespace, with the permissions that Viewer returns, and
 // calls DiskData on the node that has the volume. DiskData transfers the files as a tar stream, and accepts only
 // administrators. VolumeFiles and DiskFiles serve "troupe volume du" and "rm-files" in the same way, and
-// PodVolumes and KeptVolumes serve "troupe compose up".
+// PodVolumes and KeptVolumes serve "troupe compose up". DeletedVolumes serves "troupe volume undelete".
 func (s *Server) registerVolumeData() error {
 	// An import writes the PersistentVolume, which a namespace's user is not allowed to do. VolumeData therefore
 	// gets a privileged client, which calls this agent's API handler within the process.
@@ -35,6 +35,7 @@ func (s *Server) registerVolumeData() error {
 	})
 	volumedata.RegisterVolumeDataServer(s.API.GRPC, access)
 	volumedata.RegisterVolumeFilesServer(s.API.GRPC, volumeaccess.Files{Server: access})
+	volumedata.RegisterDeletedVolumesServer(s.API.GRPC, volumeaccess.DeletedVolumes{Server: access})
 	volumedata.RegisterPodVolumesServer(s.API.GRPC, volumeaccess.PodVolumes{Server: access})
 	return nil
 }

@@ -59,6 +59,7 @@ var (
 // Why a pod cannot be set up.
 var (
 	MissingObject = variant("MissingObject", "Create {related} in the namespace {namespace}, or correct the name in the pod template. The pod then starts by itself.")
+	DeletedClaim  = variant("DeletedClaim", `Recover the PVC with "troupe volume undelete -n {namespace} {related}". The pod then starts by itself.`)
 	MissingKey    = variant("MissingKey", "Add the key to {related}, correct its name in the pod template, or mark the reference as optional.")
 	RunsAsRoot    = variant("RunsAsRoot", "Set securityContext.runAsUser to a numeric ID other than 0. If the image needs root, remove runAsNonRoot.")
 	BadAnnotation = variant("BadAnnotation", "Correct the annotation in the pod or its template and re-create the pod, unless the error asks for an administrator.")

@@ -44,8 +44,10 @@ func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*mes
 			continue
 		}
 		// A volume that is no longer bound may stem from an earlier namespace of the same name, which was another team's.
-		claims := api.Key{Resource: api.Claims, Namespace: pv.Spec.ClaimRef.Namespace}
-		if pv.Status.Phase != corev1.VolumeBound && !viewer.CanReadPast(claims, pv.CreationTimestamp.Time) {
+		namespace := journal.GetOrSkip[*corev1.Namespace](s.config.Hub, "", pv.Spec.ClaimRef.Namespace)
+		claim := journal.GetOrSkip[*corev1.PersistentVolumeClaim](s.config.Hub, pv.Spec.ClaimRef.Namespace, pv.Spec.ClaimRef.Name)
+		isEarlier := !persistent.IsClaimedBy(pv, claim) && persistent.IsOfEarlierNamespace(pv, status, namespace)
+		if isEarlier && !viewer.Unrestricted() {
 			continue
 		}
 		summary := &messages.VolumeSummary{

@@ -3,6 +3,7 @@ package reasons
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/kit/supervise"
 	"github.com/troupe-sh/troupe/actors/kit/why"
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/problem"
 	"github.com/troupe-sh/troupe/apiserver/reasons/judge"
 	"github.com/troupe-sh/troupe/apiserver/reasons/view"
@@ -86,9 +88,31 @@ func (q *inquiry) require(key api.Key) error {
 		return status.Error(codes.PermissionDenied, "explaining the cluster requires the ClusterRole cluster-admin and a connection to a server node")
 	}
 	if q.view.Missing(key) {
-		return status.Errorf(codes.NotFound, "%s %q not found", key.Resource, key.Name)
+		return status.Errorf(codes.NotFound, "%s %q not found%s", key.Resource, key.Name, q.undeleteAdvice(key))
 	}
 	return q.viewer.Require(key)
+}
+
+// undeleteAdvice continues the error for a missing PVC or namespace whose data is kept.
+func (q *inquiry) undeleteAdvice(key api.Key) string {
+	const advice = ", but its data is kept: %q brings it back"
+	switch key.Resource {
+	case api.Claims:
+		for _, kept := range q.view.LastDeletions(key.Namespace) {
+			switch command := persistent.UndeleteCommand(key.Namespace, key.Name); {
+			case kept.Claim() != key.Name:
+			case kept.EarlierNamespace:
+				return fmt.Sprintf(", but its data from an earlier namespace of this name is kept: %q brings it back", command)
+			default:
+				return fmt.Sprintf(advice, command)
+			}
+		}
+	case "namespaces":
+		if len(q.view.LastDeletions(key.Name)) > 0 {
+			return fmt.Sprintf(advice, persistent.UndeleteCommand(key.Name, "--all"))
+		}
+	}
+	return ""
 }
 
 func (q *inquiry) connect(node string) (Agent, error) {

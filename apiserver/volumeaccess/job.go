@@ -30,7 +30,7 @@ const (
 
 var writeRetries = wait.Backoff{Steps: 10, Duration: 10 * time.Millisecond, Factor: 1.5, Jitter: 0.5}
 
-// job is this server's side of an import request on a PersistentVolume.
+// job is this server's side of an import or undelete request on a PersistentVolume.
 type job struct {
 	volumes clientcorev1.PersistentVolumeInterface
 	volume  string
@@ -40,8 +40,8 @@ type job struct {
 // requestFailedError is the failure of a request that the volume's actor has finished.
 type requestFailedError struct{ error }
 
-// errImported is a request that the actor has finished with success.
-var errImported = errors.New("the import is complete")
+// errCompleted is a request that the actor has finished with success.
+var errCompleted = errors.New("the request is complete")
 
 // run calls fill for the job's new disk, reports the result, and waits for the actor's outcome.
 func (j *job) run(ctx context.Context, fill func(context.Context, persistent.Place) error) error {
@@ -64,7 +64,7 @@ func (j *job) run(ctx context.Context, fill func(context.Context, persistent.Pla
 	defer stop()
 	outcome := j.report(ctx, err)
 	switch {
-	case errors.Is(outcome, errImported):
+	case errors.Is(outcome, errCompleted):
 		return nil
 	case errors.As(outcome, &requestFailedError{}):
 		return fmt.Errorf("%w; the volume is unchanged", outcome)
@@ -92,7 +92,7 @@ func (j *job) read(ctx context.Context) (*corev1.PersistentVolume, persistent.St
 	case s.Outcome.Error != "":
 		err = requestFailedError{errors.New(s.Outcome.Error)}
 	default:
-		err = errImported
+		err = errCompleted
 	}
 	return pv, s, err
 }
@@ -102,7 +102,7 @@ var errWithdrawn = errors.New("the request was canceled, or followed by another"
 
 // isFinal reports whether err means that the request is over, so that retrying cannot help.
 func isFinal(err error) bool {
-	return errors.Is(err, errImported) || errors.Is(err, errWithdrawn) || errors.As(err, &requestFailedError{})
+	return errors.Is(err, errCompleted) || errors.Is(err, errWithdrawn) || errors.As(err, &requestFailedError{})
 }
 
 func (j *job) update(ctx context.Context, change func(*persistent.Upload)) error {
@@ -153,7 +153,7 @@ func (j *job) awaitDisk(ctx context.Context) (next persistent.Place, err error) 
 }
 
 // report stores the result of the upload, and waits for the outcome of the request. It never returns nil: success
-// is errImported.
+// is errCompleted.
 func (j *job) report(ctx context.Context, failure error) error {
 	reported := false
 	return poll(ctx, func(ctx context.Context) (_ bool, err error) {

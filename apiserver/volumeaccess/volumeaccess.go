@@ -1,5 +1,5 @@
-// Package volumeaccess serves "troupe volume import", "export", "du" and "rm-files". It authorizes the client, and
-// relays the data to or from the node that has the volume.
+// Package volumeaccess serves "troupe volume import", "export", "du", "rm-files" and "undelete". It authorizes
+// the client, and relays the data to or from the node that has the volume.
 package volumeaccess
 
 import (

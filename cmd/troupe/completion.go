@@ -82,7 +82,7 @@ var completionsByCommand = map[string]completions{
 	"volume restore":    arguments(claims).flag("of", claims).flag("from", repositories).flag("to", nodes).flag("backup", volumeBackups),
 	"volume rm-files":   arguments(claims),
 	"volume rm-orphan":  arguments(orphanedDisks),
-	"volume undelete":   arguments(deletedClaims),
+	"volume undelete":   repeated(deletedClaims),
 
 	"why": arguments().flag("from", pods).flag("to", servicePorts),
 }

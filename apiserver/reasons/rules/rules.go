@@ -61,6 +61,9 @@ func Core() []rule.Rule {
 		rule.For(rule.Find, unwritableClaims),
 		rule.For(rule.Find, lostVolumeNode),
 		rule.For(rule.Find, attachedToLostNode),
+		rule.For(rule.Explain, deletedClaim),
+		rule.Always(rule.For(rule.Explain, pendingClaimDeletion)),
+		rule.For(rule.Context, deletedData),
 		rule.For(rule.Context, claimsOnFullDisks),
 
 		// Nodes and the cluster.

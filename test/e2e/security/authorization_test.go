@@ -127,6 +127,9 @@ var grpcCallers = map[string]string{
 
 	"RepositoryMaintenance/MaintainRepository": "admin",
 
+	"DeletedVolumes/ListKeptData":  readers,
+	"DeletedVolumes/UndeleteClaim": writers,
+
 	"KeptVolumes/ExportKeptVolume": "admin",
 	"KeptVolumes/ListKeptVolumes":  "admin",
 
@@ -171,6 +174,10 @@ func grpcMethods() map[string]protoreflect.MethodDescriptor {
 func harmlessRequest(name string, method protoreflect.MethodDescriptor, node string) proto.Message {
 	m := dynamicpb.NewMessage(method.Input())
 	switch {
+	case name == "DeletedVolumes/ListKeptData":
+		return &volumedata.KeptDataQuery{Namespace: tenantNamespace}
+	case name == "DeletedVolumes/UndeleteClaim":
+		return &volumedata.Undeletion{Claim: &volumedata.ClaimName{Namespace: tenantNamespace, Name: "none"}}
 	case name == "Feeds/FollowFeed":
 		return &messages.FollowFeed{Node: node}
 	case name == "Inspection/FindSpans":

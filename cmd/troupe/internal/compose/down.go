@@ -137,6 +137,7 @@ func (d *down) run(ctx context.Context, services []string) error {
 		return err
 	}
 	if d.volumes {
+		defer t.noteDeletedData(ctx)
 		return t.deleteVolumes(ctx, claims, file, staying)
 	}
 	for _, claim := range claims {

@@ -102,7 +102,8 @@ func (u *up) checkObject(ctx context.Context, desired *object, namespaceIsNew bo
 	case live != nil && !u.owns(live):
 		return u.foreignError(live)
 	case live != nil && live.GetKind() == kindPVC && live.GetDeletionTimestamp() != nil:
-		err = fmt.Errorf(`it is being deleted: stop its pods with "%s", and try again`, u.downCommand())
+		err = fmt.Errorf(`it is being deleted: keep its data with %q, or stop its pods with "%s" to start on an empty volume, and try again`,
+			persistent.UndeleteCommand(u.namespace, live.GetName()), u.downCommand())
 	case live != nil && mustRecreate(live, desired):
 		err = cmp.Or(u.checkRemovable(ctx, live), u.checkCreatable(ctx, desired, u.namespace))
 	default:

@@ -22,7 +22,7 @@ import (
 // It first compares the PVC's files with those of the last copy, because the PVC may have been filled otherwise since.
 
 // copyRecordAnnotation of such a PVC describes its last copy, as STAMP/DIGEST.
-const copyRecordAnnotation = "compose.troupe.sh/copy"
+const copyRecordAnnotation = persistent.CopyRecordAnnotation
 
 // comparedAnnotation of such a PVC is the Disk of the [persistent.Origin] after which it was found to be up to date.
 const comparedAnnotation = "compose.troupe.sh/compared"

@@ -134,6 +134,7 @@ func (u *up) run(ctx context.Context, services []string) (err error) {
 	if err := u.planServices(ctx, whole, services); err != nil {
 		return err
 	}
+	defer u.noteDeletedData(ctx, u.plannedClaims()...)
 	u.selectRenewed(services)
 	u.obsolete = obsoleteObjects(u.plan, slices.DeleteFunc(slices.Clone(u.owned), isReservation), u.removesService)
 	u.planRecopies(ctx)

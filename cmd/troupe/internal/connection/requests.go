@@ -23,7 +23,7 @@ const (
 )
 
 // transfers are the requests whose response waits for a transfer of any size. Like streams, they have no timeout.
-var transfers = []string{messages.Disks_RestoreImages_FullMethodName, volumedata.StateBackups_TakeStateBackup_FullMethodName}
+var transfers = []string{volumedata.DeletedVolumes_UndeleteClaim_FullMethodName, messages.Disks_RestoreImages_FullMethodName, volumedata.StateBackups_TakeStateBackup_FullMethodName}
 
 func (a *Agent) awaitLeader() (done func()) {
 	return output.AwaitIfUnexplained(a.errOut, output.QuietWait, "the servers to elect a leader")

@@ -3,21 +3,17 @@ package volume
 import (
 	"context"
 	"io"
-	"strings"
 
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
-	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/sdk"
 )
 
 // RetainedClaims returns, for a shell completion, the PVCs of a namespace that "troupe volume undelete" can recover.
 func RetainedClaims(ctx context.Context, c *sdk.Client, namespace string) (claims []string) {
-	all, _ := listManagedVolumes(ctx, c) // an error means no candidates
-	for _, pv := range all {
-		if name, found := strings.CutPrefix(persistent.ClaimOf(pv.PersistentVolume), namespace+"/"); found && persistent.IsRetained(pv.PersistentVolume) {
-			claims = append(claims, name)
-		}
+	kept, _ := c.KeptData(ctx, namespace) // an error means no candidates
+	for _, data := range kept {
+		claims = append(claims, data.Claim.GetName())
 	}
 	return claims
 }

@@ -41,13 +41,17 @@ type volumeRow struct {
 	KeptUntil time.Time `json:"keptUntil,omitzero"`
 	Warning   string    `json:"warning,omitempty"`
 
+	KeptSince        time.Time             `json:"keptSince,omitzero"`
+	KeptReason       persistent.KeptReason `json:"keptReason,omitempty"`
+	EarlierNamespace bool                  `json:"earlierNamespace,omitempty"`
+
 	disk *messages.Disk // of orphaned data
 	lost bool           // the data was kept, but no node has it any more
 }
 
 func (v *volumes) newList() *cobra.Command {
 	var format string
-	var allNamespaces bool
+	var allNamespaces, all bool
 	cmd := &cobra.Command{
 		Use: "ls", Short: "List PVCs with their usage, pods and last backup, and the retained data of deleted PVCs", Args: cobra.NoArgs,
 		RunE: v.run(func(ctx context.Context, _ []string) error {
@@ -64,6 +68,10 @@ func (v *volumes) newList() *cobra.Command {
 				fmt.Fprintln(v.ErrOut, "No PVCs found in "+cmp.Or(v.namespace, "any")+" namespace.")
 				return nil
 			}
+			var omitted string
+			if !all {
+				rows, omitted = withoutOldConfiguration(rows)
+			}
 			table := [][]string{{"NAMESPACE", "CLAIM", "STATUS", "NODE", "SIZE", "USED", "PODS", "BACKUP", "COPY", "VOLUME", "PATH"}}
 			for _, r := range rows {
 				table = append(table, r.cells())
@@ -76,7 +84,12 @@ func (v *volumes) newList() *cobra.Command {
 					table[i] = table[i][1:]
 				}
 			}
+			table[0] = append(table[0], "KEPT", "REASON")
+			for i, r := range rows {
+				table[i+1] = append(table[i+1], r.keptCells()...)
+			}
 			err = output.Table(v.Out, table)
+			fmt.Fprint(v.ErrOut, omitted)
 			for _, r := range rows {
 				v.warnAboutPVC(r.Namespace, r.Claim, r.Warning)
 			}
@@ -85,6 +98,7 @@ func (v *volumes) newList() *cobra.Command {
 	}
 	cmd.Flags().StringVarP(&format, "output", "o", "", "Output format: wide, json or yaml")
 	cmd.Flags().BoolVarP(&allNamespaces, "all-namespaces", "A", false, "List the PVCs of all namespaces")
+	cmd.Flags().BoolVar(&all, "all", false, "Also list the old copies of configuration that \"troupe compose up\" has replaced. JSON and YAML always have them")
 	return cmd
 }
 
@@ -118,6 +132,9 @@ func (v *volumes) rows(ctx context.Context) (rows []volumeRow, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := v.describeKeptData(ctx, rowsByVolume); err != nil {
+		return nil, err
+	}
 	pods, err := v.podsByPVC(ctx)
 	if err != nil {
 		return nil, err
@@ -135,6 +152,7 @@ func (v *volumes) rows(ctx context.Context) (rows []volumeRow, err error) {
 				Size: cmp.Or(pvc.Status.Capacity.Storage().Value(), pvc.Spec.Resources.Requests.Storage().Value()),
 			}
 		}
+		r.showPendingDeletion(pvc, ours)
 		for _, p := range pods[pvc.Namespace+"/"+pvc.Name] {
 			r.Pods = append(r.Pods, p.Name)
 		}
@@ -181,6 +199,11 @@ func (v *volumes) volumeRows(ctx context.Context) (map[string]volumeRow, error) 
 			r.lost = volumepolicy.IsLost(status, disks)
 		} else if status.Disk == "" {
 			r.Warning = "it has no data until a restore or import succeeds, so no pod can use it"
+		}
+		if pv.DeletionTimestamp != nil && pv.Status.Phase == corev1.VolumeBound {
+			r.Warning = fmt.Sprintf("volume %s is marked for deletion, so its data will not outlive the PVC", pv.Name)
+		} else if pv.DeletionTimestamp != nil {
+			r.Status, r.KeptUntil = terminating, time.Time{}
 		}
 		for _, at := range status.Places() { // the disks of a volume are not orphaned
 			delete(rows, at.Node+"/"+at.Disk)
