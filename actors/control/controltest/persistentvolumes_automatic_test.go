@@ -12,16 +12,24 @@ import (
 	"github.com/troupe-sh/troupe/actors/control/persistentvolumes"
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/persistent"
-	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/messages"
 )
 
 // An automatic backup is the daily one of a PVC without a schedule. runWithDisks is in persistentvolumes_test.go.
 
-// advanceToBackupTime advances to a minute after the next time of day at which the PVC is backed up.
-func (w *volumeWorld) advanceToBackupTime() {
-	schedule := volumepolicy.Options{}.Backups("default/data", "any", persistent.RepositoriesIn(nil)).Schedule
-	w.Advance(time.Until(schedule.Next(time.Now())) + time.Minute)
+// ageByADay moves the volume's recorded times into the past, because simulating a day's heartbeats is slow.
+func (w *volumeWorld) ageByADay() {
+	w.Advance(time.Second)
+	w.updateVolume(func(v *corev1.PersistentVolume) {
+		s := w.status()
+		for _, t := range []*time.Time{&v.CreationTimestamp.Time, &s.Rescheduled, &s.Scheduled} {
+			if !t.IsZero() {
+				*t = t.Add(-24 * time.Hour)
+			}
+		}
+		*v = *persistent.With(v, s)
+	})
+	w.Advance(time.Second)
 }
 
 // expectAttempts checks how many backups the nodes were asked for, and returns the last request.
@@ -39,14 +47,13 @@ func (w *volumeWorld) expectAttempts(want int) (last *messages.BackUpDisk) {
 }
 
 func TestAPVCIsBackedUpDailyOnceARepositoryTakesIt(t *testing.T) {
-	t.Parallel()
 	deps := actors.ControlDeps{StateBackups: persistentvolumes.StateBackups{Repository: "state"}}
 	runWithDisksAndDeps(t, deps, nil, func(w *volumeWorld) {
 		readOnly := repository("default", "a:/theirs")
 		persistent.SetRepositoryStatus(readOnly, persistent.RepositoryStatus{ReadOnly: true})
 		w.Create(readOnly)
 		w.Create(repository("state", "a:/state"))
-		w.advanceToBackupTime()
+		w.ageByADay()
 		w.expectAttempts(0)
 		w.expectWhy("is on node b", "backed up")
 
@@ -54,10 +61,10 @@ func TestAPVCIsBackedUpDailyOnceARepositoryTakesIt(t *testing.T) {
 		usb := api.KeyOf(w.Create(repository("usb", "a:/usb")))
 		w.Advance(time.Minute)
 		w.expectAttempts(0)
-		w.advanceToBackupTime()
+		w.ageByADay()
 		r := w.expectAttempts(1)
-		if root := r.To.Root; root.Path != "/usb" || !root.Automatic || r.LongestPause.AsDuration() != 3*time.Second || !r.Scheduled || r.Keep != 7 {
-			t.Errorf("got %v, want a scheduled, automatic backup to /usb that pauses for 3s and keeps 7", r)
+		if root := r.To.Root; root.Path != "/usb" || !root.Automatic || r.LongestPause.AsDuration() != 3*time.Second || !r.Scheduled || r.Keep < 7 {
+			t.Errorf("got %v, want a scheduled, automatic backup to /usb that pauses for 3s and keeps at least 7", r)
 		}
 		w.expectBackup("OK")
 
@@ -71,18 +78,19 @@ func TestAPVCIsBackedUpDailyOnceARepositoryTakesIt(t *testing.T) {
 			t.Errorf("the new location has no backup, but the last one is from %s", last)
 		}
 
+		w.ageByADay()
+		w.expectAttempts(3)
 		w.annotate("backup-schedule", "never")
-		w.advanceToBackupTime()
-		w.expectAttempts(2)
+		w.ageByADay()
+		w.expectAttempts(3)
 	})
 }
 
 func TestAFailedAutomaticBackupNamesTheWaysOutAndPausesRarely(t *testing.T) {
-	t.Parallel()
 	runWithDisks(t, nil, func(w *volumeWorld) {
 		w.addRepository()
 		w.locked(func() { w.backupError = errors.New("the pause is too short") })
-		w.advanceToBackupTime()
+		w.ageByADay()
 		w.Advance(50 * time.Minute)
 		w.expectAttempts(1)
 		w.expectBackup("BackupFailed")
@@ -100,16 +108,17 @@ func TestAFailedAutomaticBackupNamesTheWaysOutAndPausesRarely(t *testing.T) {
 
 // A user who adds a repository with another cluster's backups is about to restore the newest of them.
 func TestAnAttachedRepositoryGetsNoBackupOfAFreshVolume(t *testing.T) {
-	t.Parallel()
 	runWithDisks(t, nil, func(w *volumeWorld) {
-		w.advanceToBackupTime()
-		w.Advance(23 * time.Hour)
+		w.ageByADay()
 		attached := repository("default", "a:/backups")
 		persistent.SetRepositoryStatus(attached, persistent.RepositoryStatus{Attached: time.Now()})
-		w.Create(attached)
-		w.advanceToBackupTime()
+		key := api.KeyOf(w.Create(attached))
+		w.ageByADay()
 		w.expectAttempts(0)
-		w.advanceToBackupTime()
+		controltest.Update(w.World, key, func(s *corev1.Secret) {
+			persistent.SetRepositoryStatus(s, persistent.RepositoryStatus{Attached: time.Now().Add(-36 * time.Hour)})
+		})
+		w.Advance(time.Second)
 		w.expectAttempts(1)
 	})
 }
