@@ -159,7 +159,7 @@ func TestBackupWaitsForTheMaintenanceOfItsVolume(t *testing.T) {
 			w.Advance(10 * time.Second)
 		}
 		backUp("first")
-		nodes.expectCalls(w.T, "a:/backups/default/data")
+		nodes.expectCalls(w.T, "leader:/backups/default/data") // the volume is on b
 		backUp("second")
 		if outcome := w.status().Outcome; outcome != nil && outcome.ID == "second" {
 			w.T.Errorf("a backup has ended during the maintenance: %+v", outcome)
