@@ -47,7 +47,7 @@ func TestATenantUndoesItsDeletions(t *testing.T) {
 	p.Troupe("delete", "pods", "--all")
 	p.Troupe("wait", "--for=delete", "pvc/db")
 	p.mentions(p.asUser(1, "why", "pvc", "db"), "volume undelete")
-	p.mentions(p.asUser(1, "why", "deployment", "app"), "Recover the PVC with")
+	p.mentions(p.asUser(0, "why", "deployment", "app"), "Recover the PVC with")
 	p.asUser(0, undelete...)
 	expectData()
 
@@ -100,7 +100,7 @@ func TestOnlyAnAdministratorRecoversAnEarlierNamespace(t *testing.T) {
 	admin.mentions(admin.refuses("volume", "undelete", "--all"), "--earlier-namespace")
 	admin.Troupe(undelete...)
 	admin.Troupe("rollout", "status", "deployment/app")
-	admin.compose("down")
+	tenant.compose("down")
 	admin.mentions(admin.Troupe("volume", "export", "db", "-"), "secret")
 }
 

@@ -142,7 +142,7 @@ func findObjects(f cmdutil.Factory, namespace string, args []string) ([]*resourc
 func whyAll(ctx context.Context, c *sdk.Client, f cmdutil.Factory, namespace string, args []string) (all []*messages.Reason, err error) {
 	infos, err := findObjects(f, namespace, args)
 	if err != nil {
-		return nil, err
+		return nil, withKeptData(ctx, c, namespace, err)
 	}
 	for _, info := range infos {
 		r, err := c.Why(ctx, info.Mapping.Resource.GroupResource().String(), info.Namespace, info.Name)

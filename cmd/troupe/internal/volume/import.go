@@ -114,7 +114,7 @@ func (v *volumes) runImport(ctx context.Context, claim, name, size string, o sdk
 	fmt.Fprintf(v.Out, "%s was imported on %s: %s\n", claim, result.Node, formatTransfer(result.Bytes, time.Since(began)))
 	if result.Replaced && o.Replace {
 		fmt.Fprintln(v.Out, `Its previous data is kept like that of a deleted PVC: "troupe volume ls" lists it.`)
-		fmt.Fprintf(v.ErrOut, "To free its space now, find its name with %q, and run \"troupe delete pv NAME\".\n", v.listCommand())
+		fmt.Fprintf(v.ErrOut, "To free its space now, find its name with %q, and run \"troupe delete pv NAME\".\n", v.listCommand()+" --all")
 	}
 	return nil
 }
