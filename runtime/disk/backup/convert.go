@@ -20,6 +20,10 @@ import (
 // Kopia's password encrypts only two small blobs. The format blob holds the keys of the data, and the blob configuration
 // the settings for object locks, which only a writer needs.
 
+// oldFormatBlob holds the format blob of a repository that got new keys. Had the listing been incomplete that showed it
+// as unused, its backups would need the old ones. Kopia ignores it.
+const oldFormatBlob = "troupe.old-format"
+
 // convert changes a repository's password from the key of its location to the derived one, and reports the new format
 // blob. It reports none if the key is not the password.
 func convert(ctx context.Context, o order.Order) (order.Report, error) {
@@ -66,8 +70,9 @@ func changePassword(ctx context.Context, s *overlay, o order.Order) (changed []b
 		return nil, err
 	}
 	if unused { // nothing shows whose keys these are, so it gets new ones
+		s.blobs[oldFormatBlob] = s.blobs[format.KopiaRepositoryBlobID]
 		s.blobs[format.KopiaBlobCfgBlobID], s.blobs[format.KopiaRepositoryBlobID] = nil, nil
-		return changed, repo.Initialize(ctx, s, newRepositoryOptions(), password)
+		return slices.Insert(changed, 0, oldFormatBlob), repo.Initialize(ctx, s, newRepositoryOptions(), password)
 	}
 	if err := checkOrigin(ctx, o, s.blobs[format.KopiaRepositoryBlobID]); err != nil {
 		return nil, err

@@ -133,6 +133,9 @@ func TestConversionRevealsNoOtherKeys(t *testing.T) {
 	stateFormat := must.Get(os.ReadFile(filepath.Join(state.GetFolder(), formatFile)))(t)
 	must.Succeed(t, os.Mkdir(bare.GetFolder(), 0o700), os.WriteFile(filepath.Join(bare.GetFolder(), formatFile), stateFormat, 0o600))
 	converted := must.Get(convert("default/bare"))(t)
+	if old := must.Get(os.ReadFile(filepath.Join(bare.GetFolder(), "troupe.old-format.f")))(t); !slices.Equal(old, stateFormat) {
+		t.Error("the conversion has not kept the keys that it replaced")
+	}
 	must.Succeed(t, l.backUp("default/bare", ""))
 	state.Key, state.Format = bare.Key, converted.Format
 	_, err = l.ListBackups(t.Context(), state)
