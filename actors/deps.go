@@ -30,6 +30,7 @@ import (
 	"github.com/troupe-sh/troupe/actors/node/history"
 	"github.com/troupe-sh/troupe/actors/node/imagecopies"
 	"github.com/troupe-sh/troupe/actors/node/images"
+	"github.com/troupe-sh/troupe/actors/node/keptfiles"
 	"github.com/troupe-sh/troupe/actors/node/machine"
 	"github.com/troupe-sh/troupe/actors/node/pods"
 	"github.com/troupe-sh/troupe/actors/node/podworker"
@@ -62,6 +63,7 @@ const (
 	LivenessPath    = "control/controllers/liveness"
 	AddressesPath   = "node/addresses"
 	ImagesPath      = "node/images"
+	KeptFilesPath   = "node/keptfiles"
 	ImageCopiesPath = "node/imagecopies"
 	IngressPath     = "node/ingress"
 	MachinePath     = "node/machine"
@@ -209,6 +211,9 @@ type NodeDeps struct {
 	Stat      func(hostPath string) (fs.FileInfo, error)
 
 	ImageSources images.SourceRecorder // optional
+
+	KeepFiles pod.KeepFiles   // nil: a container's files are always deleted with its pod
+	KeptFiles keptfiles.Disks // lists what KeepFiles has kept
 
 	BackoffFloor   time.Duration    // the lowest cap that a pod can set for its back-off; 0: 1 s
 	ImageProviders images.Providers // nil: there are no credential provider plugins

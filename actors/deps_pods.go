@@ -23,6 +23,7 @@ func (d NodeDeps) podsConfig(worker actor.Producer) pods.Config {
 	return pods.Config{
 		Kernel: d.Kernel, Log: d.Log, Node: d.Node, Registry: d.Registry, Volumes: d.PID(volumesPath),
 		Feed: d.Feed, Runtime: d.Runtime, Disk: d.Disk, Worker: worker, Confinement: d.Machine.Confinement, Stat: d.Stat,
+		KeepFiles: d.KeepFiles,
 	}
 }
 
@@ -30,7 +31,7 @@ func (d NodeDeps) podWorkerConfig(container, probe actor.Producer) podworker.Con
 	return podworker.Config{
 		Kernel: d.Kernel, Log: d.Log, Runtime: d.Runtime, Disk: d.Disk, Volumes: d.PID(volumesPath), Proxy: d.PID(ProxyPath),
 		Policies: d.PID(policiesPath), Container: container, Probe: probe, Machine: d.Machine,
-		Ingress: d.Hooks.Drain, CheckPorts: d.Hooks.CheckPorts, Devices: d.DRA,
+		Ingress: d.Hooks.Drain, CheckPorts: d.Hooks.CheckPorts, Devices: d.DRA, KeepFiles: d.KeepFiles,
 	}
 }
 

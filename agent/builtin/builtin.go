@@ -35,6 +35,7 @@ func All(h Host) agent.Features {
 		h.clusterNetwork(),
 		h.upgrades(),
 		h.nodeChecks(),
+		KeptFiles(),
 		NetworkPolicies(),
 		NetworkAttachments(),
 		CNIPlugins(),

@@ -169,6 +169,8 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	if deps.Runtime, err = n.connectPodsToDNS(n.recordActivity(), deps.Machine.ClusterDNS); err != nil {
 		return nil, err
 	}
+	deps.KeepFiles, deps.KeptFiles = n.keepFiles, c.Disks
+	n.markLastingContainers(ctx)
 	deps.Routes = routes
 	deps.Reserved = reserved.Scan
 	n.openServiceRules(&deps)

@@ -81,7 +81,7 @@ var kindsOf = map[string][]string{
 // setByTroupe lists the annotations and labels that Troupe writes. They are accepted on any object.
 var setByTroupe = []string{
 	"address", "address-claim", "address-pool", "backup-maintenance", "ca-progress", "ca-state", "certificate-checksum", "cluster-images",
-	"config-change", "floating-addresses", "floating-refusal", "host-path", "ingress-status", "join-token", "journal-server", "kubernetes-version",
+	"config-change", "floating-addresses", "floating-refusal", "host-path", "ingress-status", "join-token", "journal-server", "kept-files", "kubernetes-version",
 	"lease-ended", "longest-lease", "machine-id", "network", "network-policy-problem", "non-voter", "other-site", "pod-network", "pod-network-unreachable", "public-address", "refused-by", "replaces",
 	"repository", "request", "requested-restarts", "required-features", "reserved-endpoints", "rolled-back", "rolling-update-becomes",
 	"service-activity", "sleep-state", "sleeping-since", "standard-dns-port", "standard-ingress", "strict-mesh", "test-container-failed", "trial", "upgrade-timeout", "volume", "wireguard", "witness",

@@ -25,6 +25,8 @@ const (
 	StandbyCopy KeptReason = "StandbyCopy"
 	// OldConfiguration is the previous copy of a directory that a Compose project mounts read-only.
 	OldConfiguration KeptReason = "OldConfiguration"
+	// ContainerFiles are the changed files of a container that Troupe has replaced. They never were a PVC's data.
+	ContainerFiles KeptReason = "ContainerFiles"
 )
 
 // CopyRecordAnnotation of a PVC describes its last copy of a directory that a Compose project mounts read-only.
@@ -44,6 +46,9 @@ type FormerDisk struct {
 
 // FormerPrefix begins the name of a volume that was created for a [FormerDisk].
 const FormerPrefix = "former-"
+
+// ContainerFilesPrefix begins the name of a volume that was created for [ContainerFiles], and that of its disk.
+const ContainerFilesPrefix = "files-"
 
 // Undeletion records which deletion an undelete has undone.
 type Undeletion struct {
@@ -66,6 +71,9 @@ func KeptOf(v *corev1.PersistentVolume, s Status, now time.Time) Kept {
 	// A volume that has been bound has the UID of its namespace.
 	if strings.HasPrefix(v.Name, FormerPrefix) && s.NamespaceUID == "" {
 		return Kept{Reason: Replaced, Time: v.CreationTimestamp.Time}
+	}
+	if strings.HasPrefix(v.Name, ContainerFilesPrefix) && s.NamespaceUID == "" { // an older leader has rewritten the status
+		return Kept{Reason: ContainerFiles, Time: v.CreationTimestamp.Time}
 	}
 	if released := v.Status.LastPhaseTransitionTime; released != nil && v.Status.Phase != corev1.VolumeBound {
 		return Kept{Reason: PVCDeleted, Time: released.Time}

@@ -6,6 +6,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	kubelettypes "k8s.io/kubernetes/pkg/kubelet/types"
+
+	"github.com/troupe-sh/troupe/api/containerfiles"
 )
 
 // Merge takes a node's own conditions from its report, and the others from the stored pod. The node
@@ -22,9 +24,13 @@ func Merge(stored, reported []corev1.PodCondition) []corev1.PodCondition {
 		}
 	}
 	for _, c := range reported {
-		if kubelettypes.PodConditionByKubelet(c.Type) || disruptedByNode(c) {
+		newlyDiscarded := isDiscarded(c) && !slices.ContainsFunc(stored, isDiscarded)
+		if kubelettypes.PodConditionByKubelet(c.Type) || disruptedByNode(c) || newlyDiscarded {
 			merged = append(merged, c)
 		}
 	}
 	return merged
 }
+
+// isDiscarded matches the condition that a node adds with an eviction, and that no later report takes back.
+func isDiscarded(c corev1.PodCondition) bool { return c.Type == containerfiles.Discarded }

@@ -42,7 +42,7 @@ func KeptUntil(v *corev1.PersistentVolume, s persistent.Status) time.Time {
 // OverQuota returns the oldest volume to remove so that the volumes kept for deleted PVCs of q's
 // namespace fit into q's limits on storage and PVC count, or nil. Existing PVCs are not counted, so
 // re-creating a PVC never displaces the one that was just deleted. Neither are the volumes of an earlier
-// namespace of the same name. Old copies of configuration count as the oldest.
+// namespace of the same name. Old copies of configuration and the files of containers count as the oldest.
 //
 // OverQuota never returns the newest volume, a volume with a pending request, or one whose node
 // has not been reachable since the release.
@@ -72,17 +72,17 @@ func OverQuota(q *corev1.ResourceQuota, namespace *corev1.Namespace, volumes []*
 }
 
 // keptVolumes returns the volumes that are kept for deleted PVCs of a namespace, newest first, and then the old
-// copies of configuration.
+// copies of configuration and the files of containers, which no user has deleted and which can be many.
 func keptVolumes(namespace *corev1.Namespace, volumes []*corev1.PersistentVolume) []*corev1.PersistentVolume {
-	var data, configuration []*corev1.PersistentVolume
+	var data, byproducts []*corev1.PersistentVolume
 	for _, v := range volumes {
 		if !persistent.Ours(v) || v.DeletionTimestamp != nil || v.Spec.ClaimRef == nil || v.Spec.ClaimRef.Namespace != namespace.Name {
 			continue
 		}
 		switch s, err := persistent.StatusOf(v); {
 		case err != nil, KeptUntil(v, s).IsZero(), persistent.IsOfEarlierNamespace(v, s, namespace):
-		case s.Kept.Reason == persistent.OldConfiguration:
-			configuration = append(configuration, v)
+		case s.Kept.Reason == persistent.OldConfiguration, s.Kept.Reason == persistent.ContainerFiles:
+			byproducts = append(byproducts, v)
 		default:
 			data = append(data, v)
 		}
@@ -92,8 +92,8 @@ func keptVolumes(namespace *corev1.Namespace, volumes []*corev1.PersistentVolume
 			b.CreationTimestamp.Compare(a.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
 	}
 	slices.SortFunc(data, newestFirst)
-	slices.SortFunc(configuration, newestFirst)
-	return append(data, configuration...)
+	slices.SortFunc(byproducts, newestFirst)
+	return append(data, byproducts...)
 }
 
 // usageOf returns what v's PVC was charged by a ResourceQuota.

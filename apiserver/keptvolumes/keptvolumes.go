@@ -125,6 +125,8 @@ func hasLaterNamespace(state *journal.State, v Volume, newer []Volume, undone []
 	}
 	return slices.ContainsFunc(newer, func(other Volume) bool {
 		sameName := other.PV.Spec.ClaimRef.Namespace == namespace
-		return sameName && other.EarlierNamespace && other.Status.NamespaceUID != v.Status.NamespaceUID
+		otherNamespace := other.EarlierNamespace && other.Status.NamespaceUID != v.Status.NamespaceUID
+		// A node can report a container's files after the namespace is gone, so their UID and time say nothing about it.
+		return sameName && otherNamespace && other.Reason != persistent.ContainerFiles
 	})
 }

@@ -53,6 +53,7 @@ func TestWhoSeesKeptDataAndWhichIsRecoveredByDefault(t *testing.T) {
 	present, previous, first := persistent.Status{NamespaceUID: "present"}, persistent.Status{NamespaceUID: "previous"}, persistent.Status{NamespaceUID: "first"}
 	replaced := persistent.Status{NamespaceUID: "present", Kept: persistent.Kept{Reason: persistent.ReplacedByUndelete, Time: day(15)}}
 	configuration := persistent.Status{NamespaceUID: "present", Annotations: map[string]string{persistent.CopyRecordAnnotation: "a/b"}}
+	files := persistent.Status{NamespaceUID: "unknown", Kept: persistent.Kept{Reason: persistent.ContainerFiles, Time: day(15)}}
 	unreleased := released("a", "db", 11, present)
 	unreleased.Status.Phase = corev1.VolumeBound
 	// The results are the volumes, newest first. A star marks the last deletions.
@@ -73,6 +74,7 @@ func TestWhoSeesKeptDataAndWhichIsRecoveredByDefault(t *testing.T) {
 		"the UID decides, not the date":   {[]api.Object{released("a", "db", 11, previous), released("b", "log", 9, present)}, "a* b*", "b*"},
 		"without a UID, the date decides": {[]api.Object{released("a", "db", 9, persistent.Status{}), released("b", "log", 11, persistent.Status{})}, "b* a*", "b*"},
 		"a PVC that names the volume":     {[]api.Object{released("a", "db", 9, previous), claimOf("db", "a", "new")}, "a*", ""},
+		"a container's files are no PVC":  {[]api.Object{released("a", "db", 9, previous), released("b", "pod.app", 15, files)}, "b a*", ""},
 		"only the last deleted namespace": {[]api.Object{released("a", "db", 9, previous), released("b", "log", 5, first)}, "a* b", ""},
 		"not even after its recovery":     {bound("db", persistent.Undeletion{Deleted: day(9), NamespaceUID: "previous"}, released("b", "log", 5, first)), "b", ""},
 	} {

@@ -87,7 +87,7 @@ var (
 	// nodeMetadata belongs to the present cluster, like the Nodes.
 	nodeMetadata = []string{
 		"address", "address-claim", "address-pool", "ca-progress", "floating-addresses", "floating-refusal", "ingress-status",
-		"join-token", "journal-server", "kubernetes-version", "lease-ended", "longest-lease", "machine-id", "network", "network-policy-problem", "non-voter",
+		"join-token", "journal-server", "kept-files", "kubernetes-version", "lease-ended", "longest-lease", "machine-id", "network", "network-policy-problem", "non-voter",
 		"other-site", "pod-network", "pod-network-unreachable", "public-address", "reserved-endpoints", "service-activity", "test-container-failed", "upgrade-timeout", "wireguard", "witness",
 	}
 	// mergedMetadata is handled by the source of the object that has it.

@@ -216,6 +216,8 @@ type Spec struct {
 	KeepVolumes bool
 	// KeepFiles, together with KeepVolumes, also passes on the writable layer. The previous attempt must have exited.
 	KeepFiles bool
+	// PodCreated is the pod's creationTimestamp. It is stored with KeepVolumes; see [Lasting].
+	PodCreated time.Time
 
 	// Target names the container whose PID namespace this one joins, and with which it therefore exits. It is
 	// ignored with SharePID or HostPID.

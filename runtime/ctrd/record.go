@@ -73,6 +73,9 @@ func (p *plan) labels() map[string]string {
 			l[key] = "true"
 		}
 	}
+	if p.KeepVolumes {
+		l[labelLasting] = lastingLabel(p.PodCreated)
+	}
 	if p.rootHostUID != 0 {
 		l[labelHostRoot] = strconv.FormatUint(uint64(p.rootHostUID), 10)
 	}

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/containerd/containerd/v2/core/mount"
 	"github.com/opencontainers/runtime-spec/specs-go"
@@ -87,6 +88,10 @@ func (r *Runtime) fillVolumes(ctx context.Context, in *specInput, mounts []specs
 		return nil
 	})
 	if err != nil {
+		return err
+	}
+	// The directory's mtime tells the image's files from those that the container changes; see describeLasting.
+	if err := os.Chtimes(tempDir, time.Time{}, time.Now()); err != nil {
 		return err
 	}
 	return os.Rename(tempDir, in.volumesDir)

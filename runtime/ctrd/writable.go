@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/containerd/containerd/v2/core/mount"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"github.com/troupe-sh/troupe/runtime/container"
@@ -34,12 +35,20 @@ func (r *Runtime) EphemeralMounts(ctx context.Context, id string) (all []contain
 	if err != nil {
 		return all, fmt.Errorf("find the writable layer of container %s: %w", id, translateError(err))
 	}
+	if upper, ok := upperDir(root); ok {
+		all = append(all, container.Mount{HostPath: upper, ContainerPath: "/"})
+	}
+	return all, nil
+}
+
+// upperDir returns the upper layer of a snapshot's mounts, if they use overlayfs.
+func upperDir(root []mount.Mount) (string, bool) {
 	for _, m := range root {
 		for _, option := range m.Options {
 			if upper, ok := strings.CutPrefix(option, "upperdir="); ok {
-				all = append(all, container.Mount{HostPath: upper, ContainerPath: "/"})
+				return upper, true
 			}
 		}
 	}
-	return all, nil
+	return "", false
 }

@@ -189,6 +189,7 @@ func ContainerSpec(p *corev1.Pod, c *corev1.Container, in Setting, attempt uint3
 		Healthcheck:            healthcheck(p, c, in.Image),
 		KeepVolumes:            dockercompat.KeepsImage(p.Annotations, c.Name),
 		KeepFiles:              dockercompat.KeepsFiles(p.Annotations, c.Name),
+		PodCreated:             p.CreationTimestamp.Time,
 		Lease:                  api.AtMostOnce(p),
 		Target:                 PartOf(p, c.Name).Target,
 		CDI:                    in.CDI,

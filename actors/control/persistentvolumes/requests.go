@@ -275,7 +275,7 @@ func (v *volume) stopMountingPods(job *persistent.Job) (changes []command.Change
 			return v.finishJob(fmt.Errorf("pod %s did not terminate in time: run \"troupe why pod %[1]s\" for the cause", p.Name))
 		}
 		if p.DeletionTimestamp == nil {
-			changes = append(changes, command.BeginDelete(p, v.now))
+			changes = append(changes, v.evict(p))
 		}
 	}
 	return changes
@@ -305,7 +305,7 @@ func (v *volume) switchDisk() []command.Change {
 	changes := v.finishJob(nil)
 	for _, p := range v.scheduledPods() { // the scheduler may have bound pods before it saw the hold
 		if p.Spec.NodeName != status.Node && p.DeletionTimestamp == nil && metav1.GetControllerOf(p) != nil {
-			changes = append(changes, command.BeginDelete(p, v.now))
+			changes = append(changes, v.evict(p))
 		}
 	}
 	return changes

@@ -1,6 +1,7 @@
 package eviction
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -8,8 +9,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/containerfiles"
 	"github.com/troupe-sh/troupe/api/dockercompat"
+	"github.com/troupe-sh/troupe/api/podcondition"
 	"github.com/troupe-sh/troupe/runtime/host"
 )
 
@@ -40,8 +42,8 @@ func TestAComposePodIsRestartedIfThatRelievesThePressure(t *testing.T) {
 	}{
 		"memory":                {memory, unchanged, usingMiB(500, 500), "restarted"},
 		"PIDs":                  {processes, unchanged, usingMiB(500, 500), "restarted"},
-		"disk space":            {disk, unchanged, usingMiB(500, 500), "evicted"},
-		"an ordinary pod":       {memory, func(p *corev1.Pod) { p.Annotations = nil }, usingMiB(500, 500), "evicted"},
+		"disk space":            {disk, unchanged, usingMiB(500, 500), "evicted without its files"},
+		"an ordinary pod":       {memory, func(p *corev1.Pod) { p.Annotations = nil }, usingMiB(500, 500), "evicted without its files"},
 		"a one-shot service":    {memory, func(p *corev1.Pod) { p.Spec.RestartPolicy = corev1.RestartPolicyNever }, usingMiB(500, 500), "evicted"},
 		"a small tmpfs":         {memory, withTmpfs, usingMiB(500, 490), "restarted"},
 		"a tmpfs has it all":    {memory, withTmpfs, usingMiB(500, 10), "evicted"},
@@ -53,10 +55,17 @@ func TestAComposePodIsRestartedIfThatRelievesThePressure(t *testing.T) {
 		s.supplies[disk].fillers = []types.UID{p.UID}
 		got := "spared"
 		for _, v := range s.selectVictims(measured{resource: c.what, allPods: true, used: map[types.UID]podUsage{p.UID: c.usage}}, []*corev1.Pod{p}, time.Unix(1000, 0)) {
-			if v.Status.Reason == api.ReasonEvicted {
-				got = "evicted"
-			} else if v.restartMessage != "" {
+			v.Status.Conditions = podcondition.Merge(nil, v.Status.Conditions) // as the leader stores them
+			switch {
+			case v.restartMessage != "":
 				got = "restarted"
+			case containerfiles.AreKept(v.Pod, true):
+				got = "evicted"
+			default:
+				got = "evicted without its files"
+			}
+			if reportsLoss := strings.Contains(v.Status.Message, "files of its containers are deleted"); reportsLoss != (c.what == disk) {
+				t.Errorf("%s: the pod's message is %q", name, v.Status.Message)
 			}
 		}
 		if got != c.want {

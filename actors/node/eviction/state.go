@@ -12,6 +12,8 @@ import (
 	scheduling "k8s.io/component-helpers/scheduling/corev1"
 
 	"github.com/troupe-sh/troupe/api"
+	"github.com/troupe-sh/troupe/api/containerfiles"
+	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/fit"
 	"github.com/troupe-sh/troupe/runtime/host"
 	"github.com/troupe-sh/troupe/runtime/pod"
@@ -162,7 +164,7 @@ func (s *state) selectVictims(m measured, pods []*corev1.Pod, now time.Time) (vi
 	if what == disk {
 		for _, p := range pods {
 			if why := exceededLimit(p, used[p.UID]); why != "" {
-				victims = append(victims, victim{Pod: evicted(p, why, now)})
+				victims = append(victims, victim{Pod: evicted(p, what, why, now)})
 			}
 		}
 	}
@@ -182,7 +184,7 @@ func (s *state) selectVictims(m measured, pods []*corev1.Pod, now time.Time) (vi
 		return []victim{{Pod: p, restartMessage: message + "The pod's containers are restarted, and keep their files."}}
 	}
 	supply.releaseBy = now.Add(releaseTimeout)
-	p = evicted(p, message, now)
+	p = evicted(p, what, message, now)
 	p.Status.Conditions = append(p.Status.Conditions, corev1.PodCondition{ // for a Job's podFailurePolicy
 		Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonTerminationByKubelet,
 		Message: p.Status.Message, LastTransitionTime: metav1.NewTime(now.Truncate(time.Second)),
@@ -244,14 +246,18 @@ func (s *supply) evictionMessage(what corev1.ResourceName, p *corev1.Pod, u podU
 	return text
 }
 
-// evicted returns a copy of p with the status of an evicted pod.
-func evicted(p *corev1.Pod, why string, now time.Time) *corev1.Pod {
+// evicted returns a copy of p with the status of a pod that is evicted for a resource.
+func evicted(p *corev1.Pod, what corev1.ResourceName, why string, now time.Time) *corev1.Pod {
 	p = p.DeepCopy()
 	st := &p.Status
 	st.Phase = corev1.PodFailed
 	st.Reason = api.ReasonEvicted
 	st.Message = why
 	at := metav1.NewTime(now.Truncate(time.Second))
+	if isOnDisk(what) && dockercompat.HoldsData(p.Annotations) {
+		st.Message += "The changed files of its containers are deleted to free the disk."
+		st.Conditions = append(st.Conditions, corev1.PodCondition{Type: containerfiles.Discarded, Status: corev1.ConditionTrue, LastTransitionTime: at})
+	}
 	for i := range st.Conditions {
 		if c := &st.Conditions[i]; c.Status == corev1.ConditionTrue && (c.Type == corev1.PodReady || c.Type == corev1.ContainersReady) {
 			c.Status = corev1.ConditionFalse

@@ -28,6 +28,7 @@ type Config struct {
 	Worker   actor.Producer // podworker.New(…)
 	Sweep    time.Duration  // the interval of relists, which find orphans; 0: 30 s
 
+	KeepFiles   pod.KeepFiles
 	Confinement pod.Confinement
 	// Stat describes a path of the host. If it is nil, every writable host path is assumed to hold data.
 	Stat func(path string) (fs.FileInfo, error)

@@ -97,10 +97,15 @@ type leftovers struct {
 
 // removeLeftovers removes containers, then sandboxes, then an orphan's files, and finally its volumes.
 func (w *workers) removeLeftovers(ctx actor.Context, left leftovers) {
-	runtime, disk := w.config.Runtime, w.config.Disk
+	runtime, disk, keepFiles := w.config.Runtime, w.config.Disk, w.config.KeepFiles
 	w.config.Log.Info("removing orphaned pod resources", slog.String("pod", string(left.uid)),
 		slog.Any("containers", left.containers), slog.Any("sandboxes", left.sandboxes))
 	remove := func(c context.Context) error {
+		if len(left.containers) > 0 {
+			if err := keepFiles.BeforeRemoval(c, left.uid, nil, true); err != nil {
+				return err
+			}
+		}
 		var errs []error
 		for _, id := range left.containers {
 			errs = append(errs, runtime.Remove(c, id))

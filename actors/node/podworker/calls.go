@@ -95,7 +95,13 @@ func (w *worker) startCall(ctx actor.Context, e effect) {
 		unprepare := func(c context.Context) error { return config.Devices.UnprepareDevices(c, p) }
 		call(ctx, w, "unprepare devices", step.ReportAfter(2*time.Minute), unprepare, s.devicesUnprepared)
 	case removeSandbox:
-		w.cleanUp(ctx, "remove sandbox", cleanupSandbox, func(c context.Context) error { return config.Runtime.RemoveSandbox(c, sandboxID) })
+		gone := s.gone
+		w.cleanUp(ctx, "remove sandbox", cleanupSandbox, func(c context.Context) error {
+			if err := config.KeepFiles.BeforeRemoval(c, p.UID, p, gone); err != nil {
+				return err
+			}
+			return config.Runtime.RemoveSandbox(c, sandboxID)
+		})
 	case removeFiles:
 		w.cleanUp(ctx, "remove pod files", cleanupFiles, func(c context.Context) error { return config.Disk.Remove(c, p.UID) })
 	case purge:

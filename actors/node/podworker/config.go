@@ -19,6 +19,7 @@ type Config struct {
 	Log       *slog.Logger
 	Runtime   container.Runtime
 	Disk      Disk
+	KeepFiles pod.KeepFiles
 	Devices   Devices           // used only for pods with ResourceClaims
 	Volumes   func() *actor.PID // the actor that mounts volumes
 	Proxy     func() *actor.PID // the actor that writes Service rules
