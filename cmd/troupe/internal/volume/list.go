@@ -181,17 +181,21 @@ func (v *volumes) volumeRows(ctx context.Context) (map[string]volumeRow, error) 
 	if err != nil {
 		return nil, err
 	}
-	rows := diskRows(disks)
+	secrets, err := v.allRepositories(ctx)
+	if err != nil {
+		return nil, err
+	}
+	rows, repositories := diskRows(disks), persistent.RepositoriesIn(secrets)
 	volumes, err := listManagedVolumes(ctx, v.client)
 	for _, pv := range volumes {
 		status := pv.status
 		disk := rows[status.Node+"/"+status.Disk]
 		r := volumeRow{
 			Status: cmp.Or(status.Trouble, string(pv.Status.Phase)), Volume: pv.Name, Node: status.Node, Path: status.Path, Size: pv.Spec.Capacity.Storage().Value(), Used: disk.Used, Available: disk.Available,
-			BackedUp: status.LastBackupTime(v.knownRepositories(ctx)), CopyOn: status.Copy.Node, Copied: status.Copied, KeptUntil: volumepolicy.KeptUntil(pv.PersistentVolume, status),
+			BackedUp: status.LastBackupTime(repositories), CopyOn: status.Copy.Node, Copied: status.Copied, KeptUntil: volumepolicy.KeptUntil(pv.PersistentVolume, status),
 		}
 		r.Namespace, r.Claim, _ = strings.Cut(persistent.ClaimOf(pv.PersistentVolume), "/")
-		r.Warning = status.BackupWarning(v.knownRepositories(ctx))
+		r.Warning = status.BackupWarning(repositories)
 		if status.Job != nil {
 			r.Status = statusByVerb[status.Job.Verb]
 		} else if pv.Status.Phase == corev1.VolumeReleased {

@@ -116,16 +116,6 @@ func (v *volumes) allRepositories(ctx context.Context) (all []*corev1.Secret, er
 	return all, nil
 }
 
-// knownRepositories is for warnings, so a repository that cannot be read counts as absent.
-func (v *volumes) knownRepositories(ctx context.Context) persistent.Repositories {
-	return func(name string) *corev1.Secret {
-		if secret, err := v.client.BackupRepository(ctx, name); err == nil {
-			return secret
-		}
-		return nil
-	}
-}
-
 func (v *volumes) noteReadOnly(s *corev1.Secret) {
 	if persistent.RepositoryStatusOf(s).ReadOnly {
 		fmt.Fprintf(v.ErrOut, "Repository %s is read-only: no backups are written to it until you add it again without --read-only.\n", persistent.RepositoryName(s))
