@@ -31,6 +31,12 @@ func TestExtensionWorksFromAnOverrideFile(t *testing.T) {
 			overrideFile: `x-troupe: {standby: "@hourly", failover: 5m}, volumes: {cache: {x-troupe: {standby: never}}}`,
 			want:         `PersistentVolumeClaim/cache: {metadata: {annotations: {troupe.sh/failover-after: absent}}}`,
 		},
+		"a size is reserved, unless the volume is thin": {
+			webKeys:      `volumes: ["db:/db", "media:/media"]`,
+			topLevelKeys: `x-troupe: {size: 1Gi}, volumes: {db: {}, media: {x-troupe: {thin: true}}}`,
+			want: `PersistentVolumeClaim/db: {metadata: {annotations: absent}},
+				PersistentVolumeClaim/media: {metadata: {annotations: {troupe.sh/thin: "true", compose.troupe.sh/thin: "true"}}}`,
+		},
 		// "bind-data" is the copy of ./data. Automatic failover makes the pod at-most-once, so that the old pod
 		// has stopped writing before a new one uses the standby copy.
 		"a volume overrides its service, and a service the project": {
@@ -49,8 +55,8 @@ func TestExtensionThatCannotWorkIsReported(t *testing.T) {
 	examples{
 		// The schedule lacks "@", the host has a scheme, 500m is half a byte, and the duration lacks a unit.
 		"invalid values": {
-			webKeys:    `x-troupe: {backup: daily, host: "https://shop", hosts: a, port: 0, size: 500m, sleep: 5}`,
-			wantErrors: []string{"x-troupe.backup", "x-troupe.host", "x-troupe.hosts: unknown", "x-troupe.port", "x-troupe.size", "x-troupe.sleep"},
+			webKeys:    `x-troupe: {backup: daily, host: "https://shop", hosts: a, port: 0, size: 500m, sleep: 5, thin: maybe}`,
+			wantErrors: []string{"x-troupe.backup", "x-troupe.host", "x-troupe.hosts: unknown", "x-troupe.port", "x-troupe.size", "x-troupe.sleep", "x-troupe.thin"},
 		},
 		"not indented":            {webKeys: `x-troupe: null`, wantErrors: []string{"x-troupe: must be a mapping"}},
 		"misspelled":              {webKeys: `x-troup: {host: a}`, wantErrors: []string{"x-troup: unknown key"}},
