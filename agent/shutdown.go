@@ -32,16 +32,17 @@ func (a *Agent) StopPods(ctx context.Context, grace time.Duration) error {
 
 func (a *Agent) stopPods(ctx context.Context, r shutdown.Request) error {
 	deadline := time.Now().Add(r.Left)
+	machine := a.System.NewLocalPID(actors.MachinePath)
 	for time.Since(deadline) < ShutdownOverrun {
 		r.Left = time.Until(deadline)
-		// The machine actor reports the node as not ready, and the pods actor stops the pods. The requests
+		// The machine actor reports the stop in the Node, and the pods actor stops the pods. The requests
 		// are repeated and errors ignored, because an actor that is restarting misses its request.
-		if r.Grace == 0 {
-			a.System.Root.Send(a.System.NewLocalPID(actors.MachinePath), r)
-		}
+		a.System.Root.Send(machine, r)
 		reply, _ := a.System.Root.RequestFuture(a.System.NewLocalPID(actors.PodsPath), r, time.Second).Result()
 		progress, _ := reply.(shutdown.Progress)
 		if progress.Done {
+			r.Finished = true
+			a.System.Root.Send(machine, r)
 			return nil
 		}
 		if r.Grace > 0 && progress.StepLeft > 0 {

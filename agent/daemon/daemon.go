@@ -286,7 +286,7 @@ func run(signaled context.Context, s *settings.Settings, manager *servicemanager
 	if signaled.Err() == nil { // a component called exit
 		return manager.Failed(context.Cause(ctx))
 	}
-	stopPodsIfRequested(running, a, s, manager)
+	stopPodsIfRequested(running, a, s, manager, apiServer.DiskService)
 	a.Features.Stopping()
 	manager.Signaled()
 	return nil

@@ -31,6 +31,7 @@ import (
 	"github.com/troupe-sh/troupe/internal/hang"
 	"github.com/troupe-sh/troupe/internal/tracing"
 	"github.com/troupe-sh/troupe/internal/tracing/otlp"
+	"github.com/troupe-sh/troupe/runtime/disk/service"
 )
 
 // This file has the longer steps of the start-up and shutdown sequence in daemon.go. On a single node,
@@ -120,16 +121,30 @@ func statusLine(a *agent.Agent) string {
 	return "Node " + a.Node + " is running"
 }
 
-// stopPodsIfRequested terminates the pods if the agent's SIGTERM is meant for them too.
-func stopPodsIfRequested(ctx context.Context, a *agent.Agent, s *settings.Settings, manager *servicemanager.Manager) {
+// stopPodsIfRequested terminates the pods if the agent's SIGTERM is meant for them too, and then waits for their
+// volumes' standby copies.
+func stopPodsIfRequested(ctx context.Context, a *agent.Agent, s *settings.Settings, manager *servicemanager.Manager, disks *service.Server) {
+	limit := s.Shutdown.GracePeriod.Duration
 	switch grace, byDown := s.Dirs().TakePodStop(); {
 	case byDown:
 		a.Log.Info("terminating the pods and unmounting their external volumes", "grace_period", grace)
 		if err := a.StopPods(ctx, grace); err != nil {
 			a.Log.Warn("some pods may still be running", "error", err)
+			return
 		}
+		awaitLastCopies(ctx, disks, time.Now().Add(limit), a.Log)
 	case manager.HostIsShuttingDown(ctx):
+		deadline := time.Now().Add(limit)
 		stopPods(ctx, a, s, manager)
+		awaitLastCopies(ctx, disks, deadline, a.Log)
+	}
+}
+
+func awaitLastCopies(ctx context.Context, disks *service.Server, deadline time.Time, log *slog.Logger) {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	if disks.AwaitLastCopies(ctx) != nil {
+		log.Warn("the shutdown grace period has ended, so some standby copies may lack the last writes")
 	}
 }
 

@@ -61,7 +61,8 @@ type Config struct {
 // Server is a node's API server.
 type Server struct {
 	Config
-	API *agent.API
+	API         *agent.API
+	DiskService *service.Server
 
 	audit *auditlog.Log
 	local *http.Server // on the unix socket
@@ -114,6 +115,7 @@ func Open(ctx context.Context, c Config) (s *Server, err error) {
 		Program: c.Disks.Watchdog, State: c.Replica.State(a), Images: c.Images, Disks: DiskClients(opts, c.Cluster), Locks: c.Replica.BackupLocks,
 	})
 	disks.Recover(ctx)
+	s.DiskService = disks
 	messages.RegisterDisksServer(s.API.GRPC, disks)
 	volumedata.RegisterStateBackupsServer(s.API.GRPC, stateBackups{Config: c})
 	messages.RegisterRepositoryMaintenanceServer(s.API.GRPC, disks.Maintenance(s.hostFacts, s.checkClock))

@@ -69,6 +69,7 @@ type Status struct {
 	CopyTook    time.Duration `json:"copyTook,omitempty"`   // the duration of the last update of Copy
 	Generation  uint64        `json:"generation,omitempty"` // of Copy: a disk with a lower one was rolled back
 	CopyNewer   bool          `json:"copyNewer,omitempty"`  // the disk was rolled back, so Copy must not be overwritten
+	LastCopy    LastCopy      `json:"lastCopy,omitempty"`   // whether Copy has the writes from before a planned stop
 	Replacement Place         `json:"replacement,omitzero"` // becomes Copy once it is complete
 	Fenced      bool          `json:"fenced,omitempty"`     // the PVC requests automatic failover, and only at-most-once pods still use it
 

@@ -80,6 +80,8 @@ func (v *volume) checkCopy(s persistent.Status) error {
 		return errors.New("a pod that is not fenced may still use it")
 	case s.CopyNewer:
 		return errors.New("the copy has not been updated since the volume went back to older data")
+	case v.lacksLastCopy(s):
+		return errLastCopyMissing
 	case s.Copied.Equal(unknownTime):
 		return errStandbyRolledBack
 	case s.Copied.After(failedAt.Add(maxSkew)):

@@ -35,6 +35,9 @@ const (
 
 // maintainStandby creates, updates, replaces and removes the standby copy.
 func (v *volume) maintainStandby() []command.Change {
+	if changes := v.trackPlannedStop(); changes != nil {
+		return changes
+	}
 	status, options := &v.status, v.options
 	standby := availabilityOf(v.node(status.Copy.Node))
 	if standby == nodeReachable || status.Copy.Disk == "" {
@@ -66,7 +69,7 @@ func (v *volume) maintainStandby() []command.Change {
 		if v.standbyDownSince = cmp.Or(v.standbyDownSince, v.now); v.reachedOrRequeue(v.standbyDownSince.Add(replaceAfter)) {
 			return v.placeCopy(&status.Replacement)
 		}
-	case status.Copied.IsZero() || v.scheduleDue(options.CopySchedule, status.Copied):
+	case status.Copied.IsZero() || v.needsLastCopy() || v.scheduleDue(options.CopySchedule, status.Copied):
 		return v.updateCopy(&status.Copy)
 	}
 	return nil
@@ -120,7 +123,9 @@ func (v *volume) updateCopy(target *persistent.Place) []command.Change {
 		return v.createCopyDisk(target)
 	}
 	s := &v.status
-	done, op := ensureTask(&v.tasks, copying, fmt.Sprint(target.Disk, s.Copied, v.options.LongestPause), v.copyTo(*target, messages.CopyMode_COPY_MODE_PAUSED))
+	// The key restarts an update that began before the pods stopped.
+	lastCopy := v.lastCopyAfterUpdate()
+	done, op := ensureTask(&v.tasks, copying, fmt.Sprint(target.Disk, s.Copied, v.options.LongestPause, lastCopy), v.copyTo(*target, messages.CopyMode_COPY_MODE_PAUSED))
 	switch {
 	case errors.Is(op.err, errTargetGone):
 		return v.abandonCopy(target)
@@ -135,6 +140,7 @@ func (v *volume) updateCopy(target *persistent.Place) []command.Change {
 		return nil
 	}
 	s.Copied, s.CopyTook, s.Generation = op.began, done.Took.AsDuration(), done.Generation
+	s.LastCopy = lastCopy
 	if target == &s.Copy {
 		return v.saveStatus()
 	}

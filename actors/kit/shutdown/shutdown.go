@@ -26,6 +26,8 @@ type (
 		// Grace, unless it is zero, is the time that each priority's containers get, as in "troupe down". It
 		// replaces their share of Left, and their own grace periods.
 		Grace time.Duration
+		// Finished tells node/machine that all pods have stopped.
+		Finished bool
 	}
 
 	// Progress is the reply of node/pods to a Request.

@@ -101,8 +101,7 @@ func (m *machine) Receive(ctx actor.Context) {
 		}
 		m.reconcile(ctx)
 	case shutdown.Request:
-		if !m.state.shuttingDown {
-			m.state.shuttingDown = true
+		if m.state.recordStop(msg) {
 			m.reconcile(ctx)
 		}
 	case step.Continuation:

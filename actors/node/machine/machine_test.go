@@ -26,6 +26,7 @@ import (
 	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/clusternet"
 	"github.com/troupe-sh/troupe/api/command"
+	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/cluster/features"
 	"github.com/troupe-sh/troupe/cluster/feed"
 	"github.com/troupe-sh/troupe/cluster/liveness"
@@ -649,6 +650,26 @@ func TestAShutdownMakesTheNodeNotReady(t *testing.T) {
 		if c := w.current().Status.Conditions[3]; c.Status != corev1.ConditionFalse || c.Message != "node is shutting down" {
 			t.Errorf("got %+v, want NotReady because of the shutdown", c)
 		}
+	})
+}
+
+// A request with a Grace comes from "troupe down".
+func TestAPlannedStopIsAConditionUntilTheNextStart(t *testing.T) {
+	run(t, func(w *world) {
+		expect := func(want nodecondition.StopStage) {
+			t.Helper()
+			if n := w.current(); nodecondition.StopStageOf(n) != want || !nodecondition.IsReady(n) {
+				t.Errorf("got the conditions %+v, want a Ready node in the stage %q", n.Status.Conditions, want)
+			}
+		}
+		w.Start()
+		w.Tell(shutdown.Request{Grace: time.Second})
+		expect(nodecondition.StoppingPods)
+		w.Tell(shutdown.Request{Grace: time.Second, Finished: true})
+		expect(nodecondition.PodsStopped)
+		w.Crash()
+		w.Advance(6 * time.Second)
+		expect(nodecondition.NotStopping)
 	})
 }
 

@@ -69,6 +69,7 @@ type state struct {
 	registerTried bool // the Registration has been written, or refused, since the last check
 
 	shuttingDown bool // the host is shutting down
+	stopStage    nodecondition.StopStage
 
 	kubeletPort int32 // 0: the kubelet API is not served
 
@@ -191,6 +192,7 @@ func (s *state) status(n *corev1.Node, now time.Time) corev1.NodeStatus {
 	for _, c := range s.conditions(n) {
 		setCondition(&st, c, now)
 	}
+	s.setStopCondition(&st, now)
 	return st
 }
 

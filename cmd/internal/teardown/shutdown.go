@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/troupe-sh/troupe/internal/agentdirs"
+	"github.com/troupe-sh/troupe/runtime/disk"
 )
 
 // shutdownWait exceeds the longest shutdown.gracePeriod that an agent accepts.
@@ -35,10 +36,21 @@ func (a *Agent) ShutDown(ctx context.Context) (ran bool, err error) {
 	return true, awaitExit(ctx, pid, shutdownWait)
 }
 
-// StopPodsInOrder has the running agent of a node with external volumes stop all pods in order of priority and exit,
-// because only the agent can have the drivers unmount those volumes. It reports whether it has stopped an agent.
+// needsAgentToStopPods reports whether the node has volumes that only a running agent can leave in order. It has the
+// drivers unmount external volumes, and sends the last writes to standby copies.
+func (a *Agent) needsAgentToStopPods() bool {
+	return a.CameUp && (a.hasExternalVolumes() || a.mayHaveStandbyCopies())
+}
+
+func (a *Agent) mayHaveStandbyCopies() bool {
+	records, _ := disk.Records(disk.Dir(a.Dirs.Data)) // a disk with an unreadable record cannot be copied
+	return slices.ContainsFunc(records, disk.Record.MayHaveStandby)
+}
+
+// StopPodsInOrder has the running agent stop all pods in order of priority and exit, if their volumes need that. It
+// reports whether it has stopped an agent.
 func (a *Agent) StopPodsInOrder(ctx context.Context, grace time.Duration) (ran bool, err error) {
-	if !a.CameUp || !a.hasExternalVolumes() {
+	if !a.needsAgentToStopPods() {
 		return false, nil
 	}
 	a.runningBefore = a.countRunning(ctx)
@@ -51,7 +63,11 @@ func (a *Agent) StopPodsInOrder(ctx context.Context, grace time.Duration) (ran b
 	signal.Notify(held, syscall.SIGINT, syscall.SIGHUP, syscall.SIGTERM)
 	defer signal.Stop(held)
 	if a.Warnings != nil {
-		fmt.Fprintln(a.Warnings, "waiting for the agent to stop the pods in order of priority and unmount their external volumes; Ctrl-C takes effect after that")
+		next := "unmount their external volumes"
+		if !a.hasExternalVolumes() {
+			next = "update their volumes' standby copies"
+		}
+		fmt.Fprintf(a.Warnings, "waiting for the agent to stop the pods in order of priority and %s; Ctrl-C takes effect after that\n", next)
 	}
 	earlierExits := a.exitRecords()
 	_ = a.Dirs.RequestPodStop(grace) // otherwise the agent only exits, and stopVolumeUsers protects the data
@@ -77,10 +93,10 @@ func (a *Agent) StopPodsInOrder(ctx context.Context, grace time.Duration) (ran b
 	return true, err
 }
 
-// AwaitOtherStop waits for another command that stops a node with external volumes. That has taken the PID file, so this
+// AwaitOtherStop waits for another command that is in [Agent.StopPodsInOrder]. That has taken the PID file, so this
 // command would otherwise see no agent, and stop the drivers while they are needed.
 func (a *Agent) AwaitOtherStop() (unlock func()) {
-	if !a.CameUp || !a.hasExternalVolumes() {
+	if !a.needsAgentToStopPods() {
 		return func() {}
 	}
 	pods, err := os.Open(filepath.Join(a.Dirs.Data, "pods"))

@@ -28,6 +28,8 @@ var errRolledBack = errors.New(`the volume's data is older than its standby copy
 // update its standby copy.
 func (s *Server) CopyDisk(ctx context.Context, m *messages.CopyDisk) (done *messages.Transfer, err error) {
 	began := time.Now()
+	end := s.copies.begin(m.Disk)
+	defer func() { end(err) }()
 	access := disk.Read
 	if m.Mode == messages.CopyMode_COPY_MODE_FINAL {
 		access = disk.ReadIdle

@@ -53,6 +53,7 @@ type Server struct {
 
 	progress  progressCounters
 	positions positions
+	copies    copyActivity
 }
 
 var (

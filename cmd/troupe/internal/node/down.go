@@ -39,7 +39,9 @@ func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 			The data directory is kept, so "troupe up" starts the pods again, as after a reboot.
 
 			If pods have CSI, NFS or iSCSI volumes, the node's pods stop in order of priority. Their
-			volumes are unmounted before the next priority stops.
+			volumes are unmounted before the next priority stops. The pods also stop in that order if a
+			local volume has a standby copy, and the command then waits for that copy's update, for up to
+			the agent's shutdown grace period.
 
 			With --purge, the command also deletes the agent's containers, images, mounts, network
 			namespaces, cgroups, nftables tables and files. This works even if the agent is not running.
