@@ -82,6 +82,8 @@ type Status struct {
 	// Rescheduled is when the backup schedule or its repository last changed. No backup was due earlier.
 	Rescheduled time.Time `json:"rescheduled,omitzero"`
 
+	Origin Origin `json:"origin,omitzero"`
+
 	Job     *Job         `json:"job,omitempty"`     // the request in progress
 	Outcome *Outcome     `json:"outcome,omitempty"` // of the previous request
 	Former  []FormerDisk `json:"former,omitempty"`  // disks that may hold data that the current one lacks; they become released volumes
