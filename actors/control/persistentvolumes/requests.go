@@ -301,6 +301,9 @@ func (v *volume) switchDisk() []command.Change {
 		v.discardCopy()
 	}
 	v.discardReplacement()
+	if job.Verb != persistent.Move {
+		status.Origin = persistent.Origin{Verb: job.Verb, Disk: job.Next.Disk}
+	}
 	status.Place, job.Figures.Paused = job.Next, v.now.Sub(job.Stopped)
 	changes := v.finishJob(nil)
 	for _, p := range v.scheduledPods() { // the scheduler may have bound pods before it saw the hold
