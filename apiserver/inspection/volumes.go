@@ -56,6 +56,7 @@ func (s *Server) ListVolumes(ctx context.Context, m *messages.ListVolumes) (*mes
 			BackedUp: why.Time(status.LastBackupTime(s.repository)), CopyNode: status.Copy.Node, Copied: why.Time(status.Copied), KeptUntil: why.Time(volumepolicy.KeptUntil(pv, status)),
 		}
 		s.describeBackups(summary, pv, status)
+		summary.Origin, summary.OriginId = string(status.Origin.Verb), status.Origin.Disk
 		if status.Job != nil {
 			summary.Job = string(status.Job.Verb)
 		} else if pv.Status.Phase == corev1.VolumeReleased {
