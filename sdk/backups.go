@@ -167,6 +167,8 @@ type RestoreOptions struct {
 	Node string
 	// StorageClass applies if the PVC has to be created. The default is "local".
 	StorageClass string
+	// OnlyMissing restores only those of a Compose project's files that do not exist. It has no effect on a PVC.
+	OnlyMissing bool
 }
 
 // RestoreVolume replaces the data of a PersistentVolumeClaim with a backup, and creates the PVC if
@@ -200,7 +202,12 @@ func (c *Client) RestoreVolume(ctx context.Context, namespace, claim string, o R
 	case len(matches) > 1 && o.Backup != "":
 		return nil, badRequestf("%d backup IDs of PVC %s start with %s: specify a longer prefix", len(matches), source, o.Backup)
 	}
-	backup := matches[len(matches)-1]                  // the newest
+	backup := matches[len(matches)-1] // the newest
+	request := persistent.Request{Verb: persistent.Restore, Node: o.Node, Repository: backups.Repository, Of: source, Backup: backup.Id}
+	if persistent.IsHostPathName(claim) {
+		request.OnlyMissing = o.OnlyMissing
+		return c.restoreHostPath(ctx, namespace, claim, request)
+	}
 	original, thin, err := c.thinVolumeOf(ctx, source) // an older backup records only the size
 	if err != nil {
 		return nil, err
@@ -214,7 +221,7 @@ func (c *Client) RestoreVolume(ctx context.Context, namespace, claim string, o R
 	if err != nil {
 		return nil, err
 	}
-	result, err := c.runVolumeRequest(ctx, volume, persistent.Request{Verb: persistent.Restore, Node: o.Node, Repository: backups.Repository, Of: source, Backup: backup.Id})
+	result, err := c.runVolumeRequest(ctx, volume, request)
 	if err != nil {
 		return nil, err
 	}

@@ -47,6 +47,7 @@ type VolumeResult struct {
 	Duration time.Duration // of the transfer
 	Paused   time.Duration // how long no pod could write to the volume
 	Warning  string        // set if all backups of the volume are on the node that has its data
+	Renamed  string        // after the restore of a host path: where its previous files are
 }
 
 const (
@@ -75,6 +76,9 @@ func (c *Client) volumeOf(ctx context.Context, namespace, name string) (v manage
 	if err := checkName("PVC", namespace, name); err != nil {
 		return v, err
 	}
+	if persistent.IsHostPathName(name) {
+		return c.hostPathRecord(ctx, namespace, name)
+	}
 	claim, err := pvcClient(c, namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return v, err
@@ -94,6 +98,12 @@ func (c *Client) volumeOf(ctx context.Context, namespace, name string) (v manage
 
 // runVolumeRequest stores a request on a PersistentVolume and waits for its outcome.
 func (c *Client) runVolumeRequest(ctx context.Context, volume *corev1.PersistentVolume, r persistent.Request) (*VolumeResult, error) {
+	h := persistent.HostPathOf(volume)
+	if h != nil {
+		if err := c.checkLeaderHandlesHostPaths(ctx); err != nil {
+			return nil, err
+		}
+	}
 	r.ID = rand.Text()
 	claim, fullName := volume.Spec.ClaimRef, persistent.ClaimOf(volume)
 	if _, err := pvClient(c).Modify(withoutID(ctx), volume.Name, func(pv *corev1.PersistentVolume) error {
@@ -111,11 +121,13 @@ func (c *Client) runVolumeRequest(ctx context.Context, volume *corev1.Persistent
 		return nil, classifiedf(ErrOutcomeUnknown, "the %s of PVC %s might still be running (check \"troupe volume ls\"): %w", r.Verb, fullName, err)
 	case s.Outcome == nil || s.Outcome.ID != r.ID:
 		return nil, classifiedf(ErrOutcomeUnknown, "another request followed the %s of PVC %s: see the PVC's events for the result", r.Verb, fullName)
+	case s.Outcome.Error != "" && h != nil:
+		return nil, fmt.Errorf("the %s of %s failed: %s", r.Verb, h, s.Outcome.Error)
 	case s.Outcome.Error != "":
 		return nil, &VolumeError{Operation: string(r.Verb), Namespace: claim.Namespace, Claim: claim.Name, Message: s.Outcome.Error}
 	}
 	f := s.Outcome.Figures
-	result := &VolumeResult{Claim: claim.Name, Node: s.Node, Backup: f.Backup, Bytes: f.Bytes, Sent: f.Sent, Duration: f.Took, Paused: f.Paused}
+	result := &VolumeResult{Claim: claim.Name, Node: s.Node, Backup: f.Backup, Bytes: f.Bytes, Sent: f.Sent, Duration: f.Took, Paused: f.Paused, Renamed: f.Renamed}
 	if f.Moment.Unix() != 0 { // the Unix epoch marks a standby copy that was rolled back
 		result.AsOf = f.Moment
 	}

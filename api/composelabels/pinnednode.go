@@ -2,6 +2,9 @@ package composelabels
 
 import corev1 "k8s.io/api/core/v1"
 
+// OriginAnnotation has the path of the first Compose file, on the objects that a project's services share.
+const OriginAnnotation = "compose.troupe.sh/origin"
+
 // PinnedNode returns the node that a service requires because it uses that node's files or address, or "".
 func PinnedNode(pod *corev1.PodSpec) string {
 	if pod.Affinity == nil || pod.Affinity.NodeAffinity == nil {

@@ -153,6 +153,8 @@ type Request struct {
 	Force      bool   `json:"force,omitempty"` // fail over even if the node is reachable
 	Upload     Upload `json:"upload,omitzero"` // of an import
 
+	OnlyMissing bool `json:"onlyMissing,omitempty"` // restore only those files of a host path that do not exist
+
 	// ClusterBackup marks a part of a backup of the whole cluster, and ClusterKeep is how many of those to keep.
 	// Keep stays zero, because an older leader would apply it to scheduled backups too.
 	ClusterBackup bool  `json:"clusterBackup,omitempty"`
@@ -193,6 +195,8 @@ type Figures struct {
 	Sent   int64         `json:"sent,omitempty"`
 	Took   time.Duration `json:"took,omitempty"`
 	Paused time.Duration `json:"paused,omitempty"` // how long pods could not write
+
+	Renamed string `json:"renamed,omitempty"` // where a restore has kept the previous files of a host path
 }
 
 // Outcome is how a request ended.

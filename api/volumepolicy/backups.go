@@ -55,6 +55,7 @@ const (
 	BackupsNever     // the user has set the schedule "never"
 	BackupsEphemeral // the data is deleted with its pod
 	BackupsReadOnly  // the user has named a read-only repository
+	BackupsOfOwnData // a host path contains a repository or the agent's data, and has not opted in
 )
 
 // BackupPolicy is how a volume or a directory is backed up.
@@ -114,6 +115,8 @@ func (p BackupPolicy) Exemption() string {
 		return `its backup schedule is "never"`
 	case BackupsEphemeral:
 		return "it is an ephemeral volume"
+	case BackupsOfOwnData:
+		return "it contains a backup repository or Troupe's data, and its mount does not set x-troupe.backup"
 	case BackupsReadOnly:
 		return "its repository " + p.Repository + " is read-only"
 	}

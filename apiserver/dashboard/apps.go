@@ -74,7 +74,7 @@ func (p *Page) appTable(ctx context.Context, params url.Values) (table, pages) {
 			{Items: p.urlsOf(a.services)},
 			{Items: limitedCells(a.workloads, workloadItem)},
 			lastChange(a.workloads),
-			withHostPaths(volumes.oldestBackup(a.claims), a.workloads),
+			p.withHostPaths(volumes.oldestBackup(a.claims), a.workloads),
 			{Text: "Map", Link: appLink(decisive)},
 		})
 	}

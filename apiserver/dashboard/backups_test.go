@@ -2,10 +2,12 @@ package dashboard_test
 
 import (
 	"testing"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/messages"
 )
 
@@ -39,4 +41,14 @@ func TestDataWithoutBackupsIsNamed(t *testing.T) {
 	shows(t, page, "external", "not backed up Troupe does not manage its volume", "/srv/uploads files default not backed up")
 	omits(t, page, "/srv/settings")
 	omits(t, text(w.getAs(w.grant("dev", "shop", "*"), "backups").Body.String()), "/srv/uploads")
+
+	namespace := &corev1.Namespace{ObjectMeta: named("", "default")}
+	w.put(namespace)
+	record := persistent.NewHostPathRecord(namespace, persistent.HostPathName("files", "uploads"), "a")
+	persistent.SetHostPath(record, &persistent.HostPath{Base: "/srv", Path: "uploads"})
+	backup := persistent.BackupRecord{Repository: "default", Location: "a:/backups", Time: w.ago(5 * time.Hour).Time}
+	w.put(persistent.With(record, persistent.Status{Place: persistent.Place{Node: "a"}, DefaultRepository: "default", Backups: []persistent.BackupRecord{backup}}),
+		&corev1.Secret{ObjectMeta: named("kube-system", persistent.RepositoryPrefix+"default"), Data: map[string][]byte{persistent.Location: []byte(backup.Location)}})
+	shows(t, text(w.get("").Body.String()), "5h ago host paths")
+	shows(t, text(w.getAs(w.grant("ops", "default", "*"), "backups").Body.String()), "/srv/uploads files default 5h ago")
 }

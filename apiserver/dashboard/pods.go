@@ -168,7 +168,7 @@ func (p *Page) describePod(ctx context.Context, v *object, o *corev1.Pod, why *m
 	v.Facts.add("Address", cell{Text: podIPs(o)})
 	v.Facts = append(v.Facts, p.usageFacts(ctx, o)...)
 	v.Facts.add("PVCs", p.references(api.ClaimsOf(o))...)
-	v.Facts.add("Host paths", hostPathItems(o)...)
+	v.Facts.add("Host paths", p.hostPathItems(o)...)
 	v.Tables = append(v.Tables, p.containers(o, why))
 	if n := p.nodeToQuery(o.Spec.NodeName); n != nil && nodecondition.IsReady(n) {
 		if past, err := p.usageHistory(ctx, n.Name, string(o.UID)); err == nil {

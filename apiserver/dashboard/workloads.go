@@ -169,7 +169,7 @@ func (p *Page) describeWorkload(ctx context.Context, v *object, o api.Object) {
 	v.Facts.add("Routes", p.references(p.routesTo(services))...)
 	v.Facts.add("Services", p.references(services)...)
 	v.Facts.add("PVCs", p.references(p.claimsOf(o))...)
-	v.Facts.add("Host paths", hostPathItems(o)...)
+	v.Facts.add("Host paths", p.hostPathItems(o)...)
 }
 
 // routesTo returns the Ingresses and routes that send requests to any of services, which must exist.

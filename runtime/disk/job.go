@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"k8s.io/apimachinery/pkg/types"
+
 	"github.com/troupe-sh/troupe/runtime/cgroup"
 	"github.com/troupe-sh/troupe/runtime/disk/mirror"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
@@ -79,8 +81,9 @@ type Work struct {
 	Moment time.Time     // the start of the pause, or of the job if there was no pause
 	Paused time.Duration // how long pods were paused
 
-	store *Store
-	disk  *disk
+	store   *Store
+	disk    *disk
+	writers []types.UID // of a host path
 }
 
 // Work mounts a disk and runs f as its job, interrupting the running jobs that conflict with it.
@@ -233,7 +236,7 @@ func (s *Store) startWatchdog(longest time.Duration, groups []string) (dog *watc
 // podCgroups returns the sorted cgroups of the pods that use the disk.
 func (w *Work) podCgroups() (groups []string, err error) {
 	all, err := cgroup.Pods(w.store.cgroupParent)
-	for _, pod := range w.store.podsOf(w.disk) {
+	for _, pod := range append(w.store.podsOf(w.disk), w.writers...) {
 		if group, ok := all[string(pod)]; ok {
 			groups = append(groups, group)
 		}

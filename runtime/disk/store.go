@@ -73,7 +73,7 @@ func Open(dir, cgroups string, log *slog.Logger) *Store {
 			err = errors.Join(err, s.loadPods(d))
 		}
 	}
-	if len(s.pods) > 0 { // the previous agent may have died while pods were paused
+	if len(s.pods) > 0 || s.wasWorkingOnHost() { // the previous agent may have died while pods were paused
 		err = errors.Join(err, cgroup.ThawPods(cgroups))
 	}
 	if err != nil {

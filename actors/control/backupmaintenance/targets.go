@@ -76,7 +76,8 @@ func writableLocations(hub *journal.Hub) (all []*corev1.Secret) {
 
 func targetsOfVolume(pv *corev1.PersistentVolume, secrets []*corev1.Secret) (all []target) {
 	claim := persistent.ClaimOf(pv)
-	if !persistent.Ours(pv) || claim == "" {
+	hasBackups := persistent.Ours(pv) || persistent.HostPathOf(pv) != nil
+	if !hasBackups || claim == "" {
 		return nil
 	}
 	secretOf := func(name string) *corev1.Secret {

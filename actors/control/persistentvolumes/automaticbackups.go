@@ -34,7 +34,7 @@ func allRepositories(hub *journal.Hub) (all []*corev1.Secret) {
 // recordDefaultRepository keeps Status.DefaultRepository current. Automatic backups then start anew, each at its own
 // time of day, so that a new repository or an upgrade does not make them all due.
 func (v *volume) recordDefaultRepository() []command.Change {
-	if v.claim == nil {
+	if v.claim == nil && v.hostPath == nil {
 		return nil
 	}
 	status, name := &v.status, v.stateBackups.DefaultRepository(v.hub)
@@ -42,11 +42,21 @@ func (v *volume) recordDefaultRepository() []command.Change {
 		return nil
 	}
 	status.DefaultRepository = name
-	updated := volumepolicy.BackupsOf(v.claim, *status, repositoriesIn(v.hub))
+	updated := v.backupPolicy()
 	if updated.Mode != v.backups.Mode || updated.Repository != v.backups.Repository {
 		status.Rescheduled, status.BackupError = v.now, ""
 	}
 	return v.saveStatus()
+}
+
+func (v *volume) backupPolicy() volumepolicy.BackupPolicy {
+	switch {
+	case v.claim != nil:
+		return volumepolicy.BackupsOf(v.claim, v.status, repositoriesIn(v.hub))
+	case v.hostPath != nil:
+		return volumepolicy.HostRecord{HostPath: v.hostPath, Volume: v.pv, Status: v.status}.Backups(allRepositories(v.hub))
+	}
+	return volumepolicy.BackupPolicy{Repository: v.status.Repository()}
 }
 
 func (v *volume) backsUpAutomatically() bool { return v.backups.Mode == volumepolicy.BackupsAutomatic }

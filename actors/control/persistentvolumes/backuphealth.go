@@ -35,16 +35,19 @@ type ClaimHealth struct {
 	Backup, Standby *Health
 }
 
-// HealthOfClaims derives the health of all PVCs with built-in volumes from the stored state.
+// HealthOfClaims derives the health of all PVCs with built-in volumes, and of all recorded host paths, from the stored state.
 func HealthOfClaims(hub *journal.Hub, now time.Time) (all []ClaimHealth) {
 	for _, key := range keysOf(hub, api.Volumes) {
 		reader := &state{hub: hub, key: key, tasks: tasks{now: now}} // only to read the volume as its actor would
 		v, err := reader.read()
-		if err != nil || v == nil || v.claim == nil || v.claim.Spec.VolumeName != key.Name {
+		if err != nil || v == nil {
 			continue
 		}
-		status := v.status
-		h := ClaimHealth{Claim: api.KeyOf(v.claim)}
+		if isBound := v.claim != nil && v.claim.Spec.VolumeName == key.Name; !isBound && v.hostPath == nil {
+			continue
+		}
+		status, ref := v.status, v.pv.Spec.ClaimRef
+		h := ClaimHealth{Claim: api.Key{Resource: api.Claims, Namespace: ref.Namespace, Name: ref.Name}}
 		if v.backups.Schedule != nil {
 			h.Backup = &Health{LastSuccess: v.lastBackupTime(), Failing: v.backupError() != "", Overdue: !now.Before(v.backupDeadline())}
 		} else if !status.BackedUp.IsZero() {
@@ -123,11 +126,11 @@ func (v *volume) explainBackup(now time.Time) *messages.Reason {
 		return nil
 	}
 	last := lastBackupText(v.lastBackupTime())
-	retry := phrase.AdminCommand("troupe volume backup -n " + v.claim.Namespace + " " + v.claim.Name)
+	retry := phrase.AdminCommand("troupe volume backup " + v.commandArguments())
 	if text := v.backupError(); text != "" {
 		r := why.Stuck(catalog.BackupFailed, "cannot be backed up: %s; %s. After you correct the cause, test it with %s", text, last, retry)
 		if v.backsUpAutomatically() {
-			why.Append(r, `. Without a schedule, the PVC is backed up daily with a pause of at most %s. To allow a longer one, set its annotation `+
+			why.Append(r, `. Without a schedule, it is backed up daily with a pause of at most %s. To allow a longer one, set its annotation `+
 				`troupe.sh/longest-pause, or choose a quiet time with troupe.sh/backup-schedule; the schedule "never" turns its backups off`, v.backups.Pause)
 		}
 		if op := v.taskByKind[backingUp]; op != nil {

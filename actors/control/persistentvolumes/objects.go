@@ -172,6 +172,7 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 		case *corev1.PersistentVolumeClaim:
 			return []api.Key{{Resource: api.Volumes, Name: o.Spec.VolumeName}}
 		case *corev1.Pod:
+			keys = routeToHostPaths(hub, o)
 			for _, claim := range api.ClaimsOf(o) {
 				if v := volumeOf(hub, claim); v != nil {
 					keys = append(keys, api.KeyOf(v))

@@ -61,8 +61,9 @@ type state struct {
 	fetchImages  FetchImages
 	stateBackups StateBackups
 
-	renewal    renewal // of the running import
-	lastSearch search  // the last result of findDisk
+	renewal     renewal  // of the running import
+	lastSearch  search   // the last result of findDisk
+	hostWriters []string // the pods that the last backup request of a host path has named
 
 	failureDetectionTime time.Duration
 	standbyDownSince     time.Time // since when the node of the standby copy is down
@@ -81,14 +82,19 @@ type volume struct {
 	backups volumepolicy.BackupPolicy
 	pods    []*corev1.Pod // the non-terminal pods that use the PVC
 
+	hostPath *persistent.HostPath // set if the volume only records a host path
+
 	standbyVerified bool // set by verifyStandby
 }
 
-// read returns nil for a volume that is deleted or not built-in.
+// read returns nil for a volume that is deleted, or is neither built-in nor the record of a host path.
 func (s *state) read() (*volume, error) {
 	o := journal.MustGet[*corev1.PersistentVolume](s.hub, "", s.key.Name)
-	if o == nil || !persistent.Ours(o) {
+	if o == nil {
 		return nil, nil
+	}
+	if !persistent.Ours(o) {
+		return s.readHostPath(o)
 	}
 	status, err := persistent.StatusOf(o)
 	if err != nil {
@@ -102,10 +108,7 @@ func (s *state) read() (*volume, error) {
 		}
 	}
 	v.options, err = volumepolicy.OptionsOf(status.Parameters, annotations)
-	v.backups = volumepolicy.BackupPolicy{Repository: status.Repository()}
-	if v.claim != nil {
-		v.backups = volumepolicy.BackupsOf(v.claim, status, repositoriesIn(s.hub))
-	}
+	v.backups = v.backupPolicy()
 	return v, err
 }
 
@@ -130,6 +133,8 @@ type step func() []command.Change
 // changes.
 func (v *volume) steps() []step {
 	switch {
+	case v.hostPath != nil:
+		return v.hostPathSteps()
 	case len(v.status.Former) > 0: // a job has replaced disks that must be kept
 		return []step{v.retainFormerDisk}
 	case v.status.Job != nil && v.status.Job.Verb == persistent.BackUp && v.claim != nil: // it must not delay the standby copy

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -101,7 +102,11 @@ func (v *volume) backUp(repository string, request *messages.BackUpDisk) transfe
 		longestPause, access.automatic = v.backups.Pause, v.backsUpAutomatically()
 	}
 	request.Disk, request.Volume, request.LongestPause = v.status.Disk, v.pv.Name, durationpb.New(longestPause)
-	for _, p := range v.scheduledPods() {
+	writers := v.scheduledPods()
+	if v.hostPath != nil {
+		writers = v.addHostPath(request)
+	}
+	for _, p := range writers {
 		if hook, _ := persistent.HookOf(p); hook != nil {
 			request.Hooks = append(request.Hooks, hook)
 		}
@@ -151,4 +156,5 @@ func (v *volume) restore(job persistent.Job) transfer {
 func addFigures(f *persistent.Figures, t *messages.Transfer) {
 	f.Backup, f.Moment, f.Bytes = t.Backup, t.Moment.AsTime(), t.Bytes
 	f.Sent, f.Took, f.Paused = f.Sent+t.Sent, f.Took+t.Took.AsDuration(), t.Paused.AsDuration()
+	f.Renamed = strings.Join(t.Renamed, ", ")
 }

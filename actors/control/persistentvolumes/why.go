@@ -81,6 +81,9 @@ func (s *state) Explain(_ api.Key, now time.Time) *messages.Reason {
 	if err != nil {
 		return why.Stuck(catalog.InvalidVolume, "is not being reconciled: %v", phrase.Plain(err))
 	}
+	if v != nil && v.hostPath != nil {
+		return v.explainHostPath(now)
+	}
 	if v != nil {
 		return v.explain(now)
 	}

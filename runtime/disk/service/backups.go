@@ -60,17 +60,22 @@ func (s *Server) BackUpDisk(ctx context.Context, m *messages.BackUpDisk) (*messa
 		}
 		defer unlock()
 	}
-	namespace := s.namespaceOf(m.Disk)
+	of := subject{m.Disk, m.HostPath, m.Writers}
+	hostFiles, err := s.selectForBackup(m.HostPath, m.To)
+	if err != nil {
+		return nil, toStatus(err)
+	}
+	namespace := s.namespaceOf(of)
 	if err := s.backups.Acquire(ctx, namespace, 1, backupLimit); err != nil {
 		return nil, toStatus(err)
 	}
 	defer s.backups.Release(namespace, 1)
-	return s.transfer(ctx, m.Disk, disk.BackUp, func(ctx context.Context, w *disk.Work) (order.Report, error) {
+	return s.transfer(ctx, of, disk.BackUp, func(ctx context.Context, w *disk.Work) (order.Report, error) {
 		if isAutomatic {
 			w.Scratch.Spare = automaticSpare(w.Scratch.Spare)
 		}
 		return s.runBackupProcess(ctx, m.To, order.Order{
-			Verb: order.BackUp, Path: w.Path, Scratch: w.Scratch,
+			Verb: order.BackUp, Path: w.Path, HostFiles: hostFiles, Scratch: w.Scratch,
 			Claim: w.Claim, Volume: m.Volume, Disk: w.ID, Size: w.Size, Scheduled: m.Scheduled, Keep: int(m.Keep),
 			Thin: w.Thin, Unlimited: w.Plain && s.config.Store.CanEnforceSizes(), ClusterBackup: m.ClusterBackup,
 		}, func(f func(context.Context) error) error {
@@ -79,35 +84,39 @@ func (s *Server) BackUpDisk(ctx context.Context, m *messages.BackUpDisk) (*messa
 	})
 }
 
-// namespaceOf returns the namespace of a disk's PVC, or "" if there is no such disk.
-func (s *Server) namespaceOf(id string) string {
+// namespaceOf returns the namespace of a host path or of a disk's PVC, or "" if there is no such disk.
+func (s *Server) namespaceOf(of subject) string {
+	claim := of.hostPath.GetClaim()
 	for _, r := range s.config.Store.List() {
-		if r.ID == id {
-			namespace, _, _ := strings.Cut(r.Claim, "/")
-			return namespace
+		if r.ID == of.disk {
+			claim = r.Claim
 		}
 	}
-	return ""
+	namespace, _, _ := strings.Cut(claim, "/")
+	return namespace
 }
 
 // RestoreDisk implements [messages.DisksServer].
 func (s *Server) RestoreDisk(ctx context.Context, m *messages.RestoreDisk) (*messages.Transfer, error) {
-	return s.transfer(ctx, m.Disk, disk.Fill, func(ctx context.Context, w *disk.Work) (order.Report, error) {
+	if m.HostPath != nil {
+		return s.restoreHostPath(ctx, m)
+	}
+	return s.transfer(ctx, subject{disk: m.Disk}, disk.Fill, func(ctx context.Context, w *disk.Work) (order.Report, error) {
 		return s.runBackupProcess(ctx, m.From, order.Order{Verb: order.Restore, Path: w.Path, Claim: w.Claim, Backup: m.Backup}, nil)
 	})
 }
 
 // transfer waits for a free slot, runs the backup or restore f with the disk mounted, and converts its report.
-func (s *Server) transfer(ctx context.Context, id string, a disk.Access, f func(context.Context, *disk.Work) (order.Report, error)) (done *messages.Transfer, err error) {
-	namespace := s.namespaceOf(id)
+func (s *Server) transfer(ctx context.Context, of subject, a disk.Access, f func(context.Context, *disk.Work) (order.Report, error)) (done *messages.Transfer, err error) {
+	namespace := s.namespaceOf(of)
 	if err := s.slots.Acquire(ctx, namespace, 1, slotLimit); err != nil {
 		return nil, toStatus(err)
 	}
 	defer s.slots.Release(namespace, 1)
 	began := time.Now()
-	err = s.config.Store.Work(ctx, id, a, func(ctx context.Context, w *disk.Work) error {
-		ctx = s.progress.track(ctx, backupCounter(id))
-		defer s.progress.forget(backupCounter(id))
+	err = s.work(ctx, of, a, func(ctx context.Context, w *disk.Work) error {
+		ctx = s.progress.track(ctx, backupCounter(w.ID))
+		defer s.progress.forget(backupCounter(w.ID))
 		report, err := f(ctx, w)
 		for _, b := range report.Backups { // at most one
 			done = &messages.Transfer{

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 
@@ -16,6 +17,7 @@ import (
 	"k8s.io/client-go/util/retry"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/hostpaths"
 	"github.com/troupe-sh/troupe/messages"
@@ -144,14 +146,23 @@ func withEntry(record *corev1.PersistentVolume, e *hostpaths.Entry) *corev1.Pers
 	updated, h := record.DeepCopy(), e.HostPath
 	if e.Schedule != "" {
 		updated.Annotations[convert.BackupAnnotation] = e.Schedule
-	} else if record.Annotations[convert.BackupAnnotation] == "never" {
+	} else if record.Annotations[convert.BackupAnnotation] == volumepolicy.Never {
 		delete(updated.Annotations, convert.BackupAnnotation)
 	}
-	if was := persistent.HostPathOf(record); was != nil && was.Requested && e.Schedule != "never" {
-		h.Requested = true
+	if was := persistent.HostPathOf(record); was != nil && was.Root() == h.Root() {
+		h.Requested = h.Requested || was.Requested && e.Schedule != volumepolicy.Never
+		h.Files = withRemainingFiles(&h, was.Files)
 	}
 	persistent.SetHostPath(updated, &h)
 	return updated
+}
+
+// withRemainingFiles adds the earlier files that exist and have not opted out, such as an override file that this run omits.
+func withRemainingFiles(h *persistent.HostPath, earlier []string) []string {
+	remaining := filter(earlier, func(file string) bool {
+		return !slices.Contains(h.Except, file) && !isMissing(filepath.Join(h.Root(), file))
+	})
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(h.Files, remaining))))
 }
 
 func (t *target) deleteHostRecord(ctx context.Context, v *corev1.PersistentVolume) error {

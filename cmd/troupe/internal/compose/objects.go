@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"github.com/troupe-sh/troupe/api/composelabels"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 )
 
@@ -25,7 +26,7 @@ const (
 	// dependsOnAnnotation of a workload lists the workloads that stop after it, so that "down" needs no file.
 	dependsOnAnnotation = "compose.troupe.sh/depends-on"
 	// originAnnotation of PVCs and other shared objects is the result of [originOf] in the last "up".
-	originAnnotation = "compose.troupe.sh/origin"
+	originAnnotation = composelabels.OriginAnnotation
 	// inputsAnnotation of a pod template changes when the pods must restart although their spec is the same.
 	inputsAnnotation = "compose.troupe.sh/inputs"
 	// importAnnotation of a PVC is importPending from its creation until its directory has been imported.

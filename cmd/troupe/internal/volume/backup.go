@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/kubectl/pkg/util/templates"
 
+	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -20,7 +21,7 @@ var errNegativeKeep = errors.New("--keep must be the number of backups to keep, 
 
 func (v *volumes) newBackup() *cobra.Command {
 	var o sdk.BackupOptions
-	cmd := v.pvcCommand(&cobra.Command{
+	cmd := v.pvcOrPathCommand(&cobra.Command{
 		Use:   "backup PVC",
 		Short: "Back up a PVC while its pod is running",
 		Long: templates.LongDesc(`
@@ -37,7 +38,7 @@ func (v *volumes) newBackup() *cobra.Command {
 		if o.Keep < 0 {
 			return errNegativeKeep
 		}
-		return v.backUpPVC(ctx, v.namespace, claim, claim, o)
+		return v.backUpPVC(ctx, v.namespace, claim, v.label(claim), o)
 	})
 	cmd.Flags().StringVar(&o.Repository, "to", "", repositoryFlag)
 	cmd.Flags().Int32Var(&o.Keep, "keep", 0, "Number of this PVC's backups to keep in the repository; older ones are deleted, and 0 keeps all")
@@ -54,19 +55,26 @@ func (v *volumes) backUpPVC(ctx context.Context, namespace, claim, label string,
 	}
 	fmt.Fprintf(v.Out, "backup %s of %s is written and read back: %s; %s stored; paused for %s\n",
 		r.Backup, label, formatTransfer(r.Bytes, r.Duration), humanize.Bytes(uint64(r.Sent)), r.Paused.Round(time.Millisecond))
-	v.warnAboutPVC(namespace, claim, r.Warning)
+	if !persistent.IsHostPathName(claim) {
+		v.warnAboutPVC(namespace, claim, r.Warning)
+	} else if r.Warning != "" {
+		output.ServerWarning(v.ErrOut, label+": "+r.Warning)
+	}
 	return nil
 }
 
 func (v *volumes) newBackups() *cobra.Command {
 	var from, format string
-	cmd := v.pvcCommand(&cobra.Command{Use: "backups PVC", Short: "List the backups of an existing or deleted PVC"}, func(ctx context.Context, claim string) error {
+	cmd := v.pvcOrPathCommand(&cobra.Command{Use: "backups PVC", Short: "List the backups of an existing or deleted PVC"}, func(ctx context.Context, claim string) error {
 		backups, err := v.client.VolumeBackups(ctx, v.namespace, claim, from)
 		switch {
 		case err != nil:
 			return err
 		case format != "":
 			return output.Messages(v.Out, format, backups.Items)
+		case len(backups.Items) == 0 && v.hostPath != nil:
+			fmt.Fprintf(v.ErrOut, "No backups of %s in repository %s.\n", v.label(claim), backups.Repository)
+			return nil
 		case len(backups.Items) == 0:
 			fmt.Fprintf(v.ErrOut, "No backups of PVC %s/%s in repository %s.\n", v.namespace, claim, backups.Repository)
 			return nil

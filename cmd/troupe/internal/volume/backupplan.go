@@ -23,12 +23,13 @@ import (
 
 // backupPlan lists all data of the cluster, apart from its state.
 type backupPlan struct {
-	volumes   []volumePlan
-	hostPaths []hostPathUse // without backups
-	kept      int           // the number of volumes that no PVC uses
+	volumes    []volumePlan
+	hostPaths  []hostPathUse // without backups
+	kept       int           // the number of volumes that no PVC uses
+	unrecorded []unrecordedMount
 }
 
-// volumePlan is what a backup does with a PVC.
+// volumePlan is what a backup does with a PVC, or with a host path that has a record.
 type volumePlan struct {
 	namespace, claim, volume string
 	policy                   volumepolicy.BackupPolicy
@@ -36,11 +37,22 @@ type volumePlan struct {
 	repository               string // for a requested backup; empty: the PVC's own
 	leftOut                  string // why the PVC is not backed up
 	isOptional               bool   // it is left out only by its policy
+	hostPath                 *volumepolicy.HostRecord
 }
 
-func (p volumePlan) fullName() string { return p.namespace + "/" + p.claim }
+func (p volumePlan) fullName() string {
+	if p.hostPath != nil {
+		return p.hostPath.String() + " on " + p.hostPath.Status.Node
+	}
+	return p.namespace + "/" + p.claim
+}
 
-func (p volumePlan) subject() string { return "PVC " + p.fullName() }
+func (p volumePlan) subject() string {
+	if p.hostPath != nil {
+		return "host path " + p.fullName()
+	}
+	return "PVC " + p.fullName()
+}
 
 func (p volumePlan) lastBackupText() string {
 	if p.lastBackup.IsZero() {
@@ -87,7 +99,8 @@ func (v *volumes) planBackup(ctx context.Context, defaultRepository string) (pla
 		}
 	}
 	plan.hostPaths = hostPathsOf(pods)
-	return plan, nil
+	err = v.planHostPaths(ctx, &plan, defaultRepository, secrets)
+	return plan, err
 }
 
 // planVolume decides whether and where a PVC is backed up. pv can be nil.

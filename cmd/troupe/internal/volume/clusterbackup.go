@@ -36,11 +36,12 @@ func NewClusterBackup(a *connection.Agent, streams genericiooptions.IOStreams) *
 		Use:   "backup",
 		Short: "Back up the cluster's volumes and state now",
 		Long: templates.LongDesc(`
-			Back up every local PVC, in all namespaces and one after another. Then back up the cluster state,
-			with the cluster images in use.
+			Back up every local PVC, in all namespaces and one after another, and the files and bind mounts of the
+			Compose projects that were started on a node. Then back up the cluster state, with the cluster images
+			in use.
 
 			A warning names the data that is left out: PVCs whose backup schedule is "never", ephemeral and CSI
-			volumes, unbound PVCs and writable host paths. If a backup fails, the others are still taken, and
+			volumes, unbound PVCs and other writable host paths. If a backup fails, the others are still taken, and
 			the exit code is 1.
 
 			These backups and the scheduled ones never expire each other. Limit their number with --keep.`),
@@ -53,7 +54,7 @@ func NewClusterBackup(a *connection.Agent, streams genericiooptions.IOStreams) *
 		Args: cobra.NoArgs,
 		RunE: b.run(func(ctx context.Context, _ []string) error { return b.backUpCluster(ctx) }),
 	}
-	cmd.Flags().BoolVar(&b.allVolumes, "all-volumes", false, `Also back up ephemeral volumes, and the PVCs whose backup schedule is "never"`)
+	cmd.Flags().BoolVar(&b.allVolumes, "all-volumes", false, `Also back up ephemeral volumes, and the PVCs and bind mounts whose backup schedule is "never"`)
 	cmd.Flags().StringVar(&b.repository, "to", "", "Name of the repository for all PVCs and the state (default the repository that each already uses)")
 	cmd.Flags().Int32Var(&b.keep, "keep", 0, "Number of this command's backups to keep of each PVC and of the state; 0 keeps all")
 	return cmd
@@ -117,6 +118,9 @@ func (b *clusterBackup) backUpAll(ctx context.Context, plan backupPlan, leader s
 			options := sdk.BackupOptions{Repository: cmp.Or(b.repository, p.repository), Keep: b.keep, ClusterBackup: true}
 			attempt(p.subject(), "; "+p.lastBackupText(), func() error { return b.backUpPVC(ctx, p.namespace, p.claim, p.fullName(), options) })
 		}
+	}
+	for _, m := range plan.unrecorded {
+		attempt(m.subject(), "", m.remedy)
 	}
 	// The state comes last, because it records which repository has each volume's newest backup.
 	var imagesErr error

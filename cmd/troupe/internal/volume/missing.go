@@ -21,7 +21,7 @@ import (
 )
 
 // restoreMissing restores each bound PVC, in all namespaces, whose node has left the cluster or
-// does not have its disk. A PVC that fails does not stop the others.
+// does not have its disk, and likewise each host path. A PVC that fails does not stop the others.
 func (v *volumes) restoreMissing(ctx context.Context, from, to string) error {
 	all, err := listManagedVolumes(ctx, v.client)
 	if err != nil {
@@ -35,7 +35,10 @@ func (v *volumes) restoreMissing(ctx context.Context, from, to string) error {
 	if err != nil {
 		return err
 	}
-	missing, failed := 0, 0
+	missing, failed, err := v.restoreMissingHostPaths(ctx, disks, from, cmp.Or(to, localAgent.Node))
+	if err != nil {
+		return err
+	}
 	for _, pv := range all {
 		if pv.Status.Phase != corev1.VolumeBound || disks.has(pv.status.Place) {
 			continue
@@ -54,11 +57,14 @@ func (v *volumes) restoreMissing(ctx context.Context, from, to string) error {
 			fmt.Fprintf(v.ErrOut, "%s is not restored: %v\n", r.Of, err)
 		}
 	}
+	if err := v.moveProjects(ctx); err != nil {
+		return err
+	}
 	if missing == 0 {
 		fmt.Fprintln(v.ErrOut, "No PVC is missing its data.")
 	}
 	if failed > 0 {
-		return fmt.Errorf("%d of %d PVCs are not restored: fix the causes above and run the command again", failed, missing)
+		return fmt.Errorf("%d of %d volumes are not restored: fix the causes above and run the command again", failed, missing)
 	}
 	return nil
 }
@@ -120,6 +126,15 @@ func (v *volumes) disksByNode(ctx context.Context, what string) (nodeDisks, erro
 
 // restoreNewest restores the newest backup of o in r.Repository, or else in the repositories that o is known to use.
 func (v *volumes) restoreNewest(ctx context.Context, o managedVolume, r sdk.RestoreOptions) error {
+	newest, err := v.findNewest(ctx, o, &r)
+	if newest == nil {
+		return cmp.Or(err, errors.New("it has no backup: name another repository with --from, or delete the PVC to start with an empty volume"))
+	}
+	return v.restoreBackup(ctx, o, r.Of, r)
+}
+
+// findNewest selects the newest backup in r. It returns nil if there is none.
+func (v *volumes) findNewest(ctx context.Context, o managedVolume, r *sdk.RestoreOptions) (*messages.Backup, error) {
 	claim := o.Spec.ClaimRef
 	names := []string{r.Repository}
 	if r.Repository == "" {
@@ -146,16 +161,22 @@ func (v *volumes) restoreNewest(ctx context.Context, o managedVolume, r sdk.Rest
 	}
 	switch {
 	case newest == nil:
-		return cmp.Or(listErr, errors.New("it has no backup: name another repository with --from, or delete the PVC to start with an empty volume"))
+		return nil, listErr
 	case listErr != nil:
-		fmt.Fprintf(v.ErrOut, "Warning: %s may have a newer backup: %v\n", r.Of, listErr)
+		fmt.Fprintf(v.ErrOut, "Warning: %s may have a newer backup: %v\n", persistent.ClaimOf(o.PersistentVolume), listErr)
 	}
+	return newest, nil
+}
+
+// restoreBackup shows the progress of a restore, and prints its result under the given label.
+func (v *volumes) restoreBackup(ctx context.Context, o managedVolume, label string, r sdk.RestoreOptions) error {
+	claim := o.Spec.ClaimRef
 	v.awaitStaleRequest(ctx, o.Name)
 	stop := v.followPVC(ctx, restoring, claim.Namespace, claim.Name)
 	result, err := v.client.RestoreVolume(ctx, claim.Namespace, claim.Name, r)
 	stop()
 	if err == nil {
-		v.printRestored(r.Of, result)
+		v.printRestored(label, result)
 	}
 	return err
 }

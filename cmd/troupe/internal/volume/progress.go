@@ -2,6 +2,7 @@ package volume
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
@@ -9,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/sdk"
 )
@@ -29,6 +31,9 @@ var stateSubjects = map[string]string{"state": "the cluster state", "images": "t
 // followPVC shows the progress of a PVC's backup or restore until stop is called.
 func (v *volumes) followPVC(ctx context.Context, verb, namespace, claim string) (stop func()) {
 	subject := namespace + "/" + claim
+	if persistent.IsHostPathName(claim) {
+		return v.followHostPath(ctx, verb, subject)
+	}
 	node := ""
 	return v.follow(ctx, verb+" "+subject, func(ctx context.Context, bar *output.Progress) {
 		if node == "" {
@@ -37,6 +42,19 @@ func (v *volumes) followPVC(ctx context.Context, verb, namespace, claim string) 
 		if node != "" {
 			v.showTransfer(ctx, bar, node, verb, map[string]string{subject: subject})
 		}
+	})
+}
+
+// followHostPath is followPVC for the host path whose record has the given NAMESPACE/NAME.
+func (v *volumes) followHostPath(ctx context.Context, verb, subject string) (stop func()) {
+	records, _ := v.hostRecords(ctx)
+	i := slices.IndexFunc(records, func(r volumepolicy.HostRecord) bool { return persistent.ClaimOf(r.Volume) == subject })
+	if i < 0 {
+		return func() {}
+	}
+	r := records[i]
+	return v.follow(ctx, verb+" "+r.String(), func(ctx context.Context, bar *output.Progress) {
+		v.showTransfer(ctx, bar, r.Status.Node, verb, map[string]string{subject: r.String()})
 	})
 }
 

@@ -46,6 +46,7 @@ func (v *volumes) repositoryReport(ctx context.Context, name string) (repository
 	if r.plan, err = v.planBackup(ctx, r.defaultRepository); err != nil {
 		return r, err
 	}
+	v.measureHostPaths(ctx, r)
 	summaries, err := v.client.Volumes(ctx, metav1.NamespaceAll)
 	for _, s := range summaries {
 		if s.Used != nil {
@@ -69,6 +70,9 @@ func (r repositoryReport) print(out io.Writer) error {
 	}
 	for _, line := range r.plan.omissions() {
 		fmt.Fprintln(out, "Note:", line)
+	}
+	for _, m := range r.plan.unrecorded {
+		fmt.Fprintf(out, "Note: %s cannot be backed up, because %v\n", m.subject(), m.remedy())
 	}
 	return nil
 }

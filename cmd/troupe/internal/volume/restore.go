@@ -16,14 +16,17 @@ import (
 
 func (v *volumes) newRestore() *cobra.Command {
 	var o sdk.RestoreOptions
-	cmd := v.pvcCommand(&cobra.Command{
+	cmd := v.pvcOrPathCommand(&cobra.Command{
 		Use:   "restore PVC",
 		Short: "Restore a PVC from a backup",
 		Long: templates.LongDesc(`
 			Replace a PVC's data with a backup. The PVC's pod keeps running until the backup is fully
 			copied, and is then re-created. The previous data is retained like that of a deleted PVC.
 
-			If the PVC does not exist, it is created.`),
+			If the PVC does not exist, it is created.
+
+			The path of a Compose project's bind mount or file restores that directory, or all of the project's
+			files. Whatever is in the way is first renamed to NAME.before-restore-TIME.`),
 		Example: templates.Examples(`
 			# Restore the latest backup
 			troupe volume restore data-db-0
@@ -31,7 +34,10 @@ func (v *volumes) newRestore() *cobra.Command {
 			# Restore an older backup into a new PVC named monday
 			troupe volume restore monday --of data-db-0 --backup 3f9a
 
-			# After losing a node or the cluster, restore every PVC whose data is gone
+			# Restore a Compose project's bind mount
+			troupe volume restore ./db
+
+			# After losing a node or the cluster, restore every PVC and Compose project whose data is gone
 			troupe volume restore --missing`),
 	}, func(ctx context.Context, claim string) (err error) {
 		namespacePrefix, source := path.Split(o.Of)
@@ -45,12 +51,16 @@ func (v *volumes) newRestore() *cobra.Command {
 		result, err := v.client.RestoreVolume(ctx, v.namespace, claim, o)
 		stop()
 		if err == nil {
-			v.printRestored(claim, result)
+			v.printRestored(v.label(claim), result)
+		}
+		if err == nil && v.hostPath != nil {
+			return v.moveProjects(ctx)
+		} else if err == nil {
 			v.noteKeptData()
 		}
 		return err
 	})
-	missing := cmd.Flags().Bool("missing", false, "Restore every PVC, in all namespaces, whose node has left the cluster or no longer has its data")
+	missing := cmd.Flags().Bool("missing", false, "Restore every PVC and every Compose project's files, in all namespaces, whose node has left the cluster or no longer has its data")
 	restoreOne := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !*missing {
@@ -72,4 +82,7 @@ func (v *volumes) newRestore() *cobra.Command {
 
 func (v *volumes) printRestored(claim string, r *sdk.VolumeResult) {
 	fmt.Fprintf(v.Out, "%s is on %s as it was at %s: %s\n", claim, r.Node, r.AsOf.Local().Format(time.DateTime), formatTransfer(r.Bytes, r.Duration))
+	if r.Renamed != "" {
+		fmt.Fprintf(v.Out, "The previous files are kept in %s.\n", r.Renamed)
+	}
 }

@@ -15,6 +15,7 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/connection"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/output"
 	"github.com/troupe-sh/troupe/sdk"
@@ -30,6 +31,8 @@ func NewCommand(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.
 			List, back up, restore, move, import and export the data of PersistentVolumeClaims (PVCs).
 			A Compose volume's name, such as pg_data, stands for its PVC, pg-data. While the PVC exists, so do
 			Docker's name, such as shop_pg_data, and the key of a volume that sets "name".
+			The commands backup, backups, restore and cancel also take the path of a Compose project's bind mount
+			or file, such as ./db.
 
 			Backups, restores, moves and failovers run in the cluster. They continue if you
 			interrupt the command or an agent restarts. To stop one, use "troupe volume cancel".`),
@@ -46,6 +49,7 @@ type volumes struct {
 	agent     *connection.Agent
 	client    *sdk.Client
 	namespace string
+	hostPath  *volumepolicy.HostRecord // if the argument is a path
 }
 
 func (v *volumes) run(f func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
@@ -63,11 +67,25 @@ func (v *volumes) run(f func(ctx context.Context, args []string) error) func(*co
 
 // pvcCommand makes cmd take one PVC as its argument and call f with the PVC's name.
 func (v *volumes) pvcCommand(cmd *cobra.Command, f func(ctx context.Context, claim string) error) *cobra.Command {
+	return v.commandFor(cmd, v.resolveClaim, f)
+}
+
+// pvcOrPathCommand is like [volumes.pvcCommand], and also takes a host path of a Compose project.
+func (v *volumes) pvcOrPathCommand(cmd *cobra.Command, f func(ctx context.Context, claim string) error) *cobra.Command {
+	return v.commandFor(cmd, func(ctx context.Context, arg string) (string, error) {
+		if isPath(arg) {
+			return v.resolveHostPath(ctx, arg)
+		}
+		return v.resolveClaim(ctx, arg)
+	}, f)
+}
+
+func (v *volumes) commandFor(cmd *cobra.Command, resolve func(context.Context, string) (string, error), f func(context.Context, string) error) *cobra.Command {
 	cmd.RunE = v.run(func(ctx context.Context, args []string) error {
 		if len(args) != 1 || args[0] == "" {
 			return fmt.Errorf("specify one PVC: troupe volume %s; \"troupe volume ls\" lists the PVCs", cmd.Use)
 		}
-		claim, err := v.resolveClaim(ctx, args[0])
+		claim, err := resolve(ctx, args[0])
 		if err != nil {
 			return err
 		}
@@ -105,13 +123,13 @@ func listManagedVolumes(ctx context.Context, c *sdk.Client) (all []managedVolume
 const pollInterval = 100 * time.Millisecond
 
 func (v *volumes) newCancel() *cobra.Command {
-	return v.pvcCommand(&cobra.Command{Use: "cancel PVC", Short: "Cancel a PVC's running backup, restore, move or import"}, func(ctx context.Context, claim string) error {
+	return v.pvcOrPathCommand(&cobra.Command{Use: "cancel PVC", Short: "Cancel a PVC's running backup, restore, move or import"}, func(ctx context.Context, claim string) error {
 		defer output.Await(v.ErrOut, "the operation on PVC %s to stop", claim)()
 		operation, err := v.client.CancelVolumeOperation(ctx, v.namespace, claim)
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(v.Out, "%s: the %s is called off\n", claim, operation)
+		fmt.Fprintf(v.Out, "%s: the %s is called off\n", v.label(claim), operation)
 		return nil
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
 )
 
@@ -86,7 +87,7 @@ func Plan(project Project) (entries []*Entry, warnings []string) {
 
 // merge returns the schedule of a path for which two mounts specify a and b. A backup takes precedence over "never".
 func merge(a, b string) string {
-	if a == "never" {
+	if a == volumepolicy.Never {
 		return cmp.Or(b, a)
 	}
 	return cmp.Or(a, b)
@@ -140,7 +141,7 @@ func (p *planner) enclosing(path string) *Entry {
 // mount below it are then captured at one moment. The project's own directory takes in nothing, because it often
 // contains a repository.
 func (p *planner) takesIn(outer *Entry, path string) bool {
-	if outer == nil || outer.Schedule == "never" || outer.HoldsAgentData || p.rootOf(outer) == p.resolvedDirectory {
+	if outer == nil || outer.Schedule == volumepolicy.Never || outer.HoldsAgentData || p.rootOf(outer) == p.resolvedDirectory {
 		return false
 	}
 	return !slices.ContainsFunc(p.MountPoints, func(point string) bool {
@@ -169,11 +170,11 @@ func (p *planner) addMount(path string, s source) {
 		p.addMountedFile(path, s.names, schedule)
 	default:
 		e := p.newEntry(convert.Name(filepath.Base(path)), path)
-		e.Mounts, e.Schedule, e.Requested = s.names, cmp.Or(schedule, p.Schedule), s.own != "" && s.own != "never"
+		e.Mounts, e.Schedule, e.Requested = s.names, cmp.Or(schedule, p.Schedule), s.own != "" && s.own != volumepolicy.Never
 		e.HoldsAgentData = p.AgentData != "" && persistent.PathContains(path, p.AgentData)
 		p.directories = append(p.directories, e)
 	}
-	if outer != nil && (!isFile || schedule == "never") {
+	if outer != nil && (!isFile || schedule == volumepolicy.Never) {
 		outer.Except = append(outer.Except, relative(p.rootOf(outer), path))
 	}
 }
@@ -193,7 +194,7 @@ func (p *planner) groupOf(file string) (*Entry, string) {
 
 func (p *planner) addMountedFile(file string, names []string, schedule string) {
 	group, name := p.groupOf(file)
-	if schedule == "never" && group.Schedule != "never" {
+	if schedule == volumepolicy.Never && group.Schedule != volumepolicy.Never {
 		group.Except = append(group.Except, name)
 		return
 	}
@@ -235,7 +236,7 @@ func (p *planner) addLink(path string) {
 
 // checkMountPoints warns of the other file systems in a directory, which a backup does not enter.
 func (p *planner) checkMountPoints(e *Entry) {
-	if e.Schedule == "never" || e.HoldsAgentData {
+	if e.Schedule == volumepolicy.Never || e.HoldsAgentData {
 		return
 	}
 	for _, point := range p.MountPoints {

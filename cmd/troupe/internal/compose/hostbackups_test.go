@@ -1,0 +1,32 @@
+package compose
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/convert"
+	"github.com/troupe-sh/troupe/cmd/troupe/internal/compose/hostpaths"
+	"github.com/troupe-sh/troupe/internal/must"
+)
+
+func TestAnUpWithoutTheOverrideFileEndsNoBackupOfAHostPath(t *testing.T) {
+	dir := t.TempDir()
+	must.Succeed(t, os.WriteFile(filepath.Join(dir, "override.yaml"), nil, 0o644))
+	record := persistent.NewHostPathRecord(&corev1.Namespace{}, persistent.HostPathName("shop", "files"), "a")
+	up := func(schedule string, files ...string) {
+		record = withEntry(record, &hostpaths.Entry{HostPath: persistent.HostPath{Base: dir, Path: ".", Files: files}, Schedule: schedule})
+	}
+	up("@hourly", "compose.yaml", "deleted.env", "override.yaml")
+	up("", "compose.yaml")
+	if got, want := persistent.HostPathOf(record).Files, []string{"compose.yaml", "override.yaml"}; !slices.Equal(got, want) {
+		t.Errorf("the files are %q, want %q", got, want)
+	}
+	if got := record.Annotations[convert.BackupAnnotation]; got != "@hourly" {
+		t.Errorf("the schedule is %q, want @hourly", got)
+	}
+}
