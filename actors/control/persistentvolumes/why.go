@@ -118,7 +118,7 @@ func (v *volume) explain(now time.Time) *messages.Reason {
 	case v.pv.DeletionTimestamp != nil && v.claim != nil:
 		return why.Stuck(catalog.VolumeMarkedForDeletion, "will lose its data as soon as the PVC is deleted, because volume %s is marked for deletion", v.pv.Name)
 	case !until.IsZero():
-		return why.Done("has no PVC and is retained until %s: run %s to recover it", formatTime(until), phrase.AdminCommand("troupe volume undelete"))
+		return why.Done("has no PVC and is retained until %s: run %s to recover it", formatTime(until), v.undeleteCommand())
 	case v.claim == nil:
 		return why.Done("has no PVC and is retained until you delete it")
 	case status.Disk == "":
@@ -153,6 +153,12 @@ func (v *volume) explain(now time.Time) *messages.Reason {
 	return r
 }
 
+// undeleteCommand returns the quoted command that recovers a released volume.
+func (v *volume) undeleteCommand() string {
+	claim := v.pv.Spec.ClaimRef
+	return `"` + persistent.UndeleteCommand(claim.Namespace, claim.Name, "--volume", v.pv.Name) + `"`
+}
+
 func explainFailedTask(kind taskKind, op *task) *messages.Reason {
 	return why.Since(why.Stuck(failureReasons[kind], "cannot be %s: %v", kind, phrase.Plain(op.err)), time.Time{}, op.nextAttempt)
 }
@@ -167,6 +173,8 @@ func (v *volume) explainJob(job *persistent.Job) *messages.Reason {
 		return why.Waiting(catalog.ImportingData, "has an import in progress on node %s: its pods start when that is complete", job.Next.Node)
 	case job.Verb == persistent.Import:
 		return why.For(why.Waiting(catalog.StoppingPods, "has an import that is waiting for its pods to terminate"), why.Object(api.KeyOf(pods[0])))
+	case job.Verb == persistent.Undelete && (job.Stopped.IsZero() || len(pods) == 0):
+		return why.Waiting(catalog.AdoptingDisk, "is getting its deleted data back")
 	case job.Verb == persistent.Adopt && (job.Stopped.IsZero() || len(pods) == 0):
 		return why.Waiting(catalog.AdoptingDisk, "is adopting disk %s on node %s", job.Disk, job.Node)
 	case v.awaitsImages(job):
