@@ -203,7 +203,7 @@ func (v *volume) explainStandby() *messages.Reason {
 	case status.Trouble == noRecentCopy && status.Copied.IsZero():
 		return why.Stuck(catalog.StandbyOutdated, "still has no complete standby copy on node %s: check that node's disk and its connection to node %s", status.Copy.Node, status.Node)
 	case status.Trouble == noRecentCopy:
-		return why.Stuck(catalog.StandbyOutdated, "has a standby copy as of %s, and its update is overdue: a backup or the update itself is taking long", formatTime(status.Copied))
+		return why.Stuck(catalog.StandbyOutdated, "has a standby copy as of %s, and its update is overdue: check the disk of node %s and its connection to node %s", formatTime(status.Copied), status.Copy.Node, status.Node)
 	case status.Copied.IsZero():
 		return why.Waiting(catalog.CreatingStandby, "is getting its first standby copy on node %s", status.Copy.Node)
 	default:
