@@ -110,11 +110,11 @@ func (s *Server) undelete(ctx context.Context, viewer *rights.Viewer, m *volumed
 		return &volumedata.ClaimUndeleted{Node: kept.Status.Node}, s.recreateClaim(ctx, m.Claim, kept)
 	case m.CreateOnly:
 		return nil, errors.New("it already exists: choose another name")
-	case claim.Spec.VolumeName == kept.PV.Name: // the user has created a PVC that names the volume
-		return &volumedata.ClaimUndeleted{Node: kept.Status.Node}, s.reserveVolume(ctx, m.Claim, kept)
 	case !viewer.Unrestricted() && !coversVolume(claim, kept.PV):
 		return nil, fmt.Errorf("the kept volume has %s of the StorageClass %s, which the present PVC does not request: expand that PVC, or recover the data as a second one with --as",
 			kept.PV.Spec.Capacity.Storage(), kept.PV.Spec.StorageClassName)
+	case claim.Spec.VolumeName == kept.PV.Name: // the user has created a PVC that names the volume
+		return &volumedata.ClaimUndeleted{Node: kept.Status.Node}, s.reserveVolume(ctx, claim, kept)
 	}
 	node, err := s.runUndelete(ctx, m.Claim, persistent.Request{Volume: kept.PV.Name, Node: kept.Status.Node, Disk: kept.Status.Disk})
 	return &volumedata.ClaimUndeleted{Node: node, Replaced: claim.Spec.VolumeName != ""}, err
@@ -136,7 +136,7 @@ func (s *Server) recreateClaim(ctx context.Context, name *volumedata.ClaimName, 
 	// A reserved volume does not expire, and any PVC of that name could take it, so the client must not interrupt this.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), bindTimeout)
 	defer cancel()
-	if err := s.reserveVolume(ctx, name, kept); err != nil {
+	if err := s.reserveVolume(ctx, claim, kept); err != nil {
 		return err
 	}
 	if _, err := claims.Create(ctx, claim, metav1.CreateOptions{}); err != nil {
@@ -157,14 +157,14 @@ func (s *Server) recreateClaim(ctx context.Context, name *volumedata.ClaimName, 
 	return nil
 }
 
-// reserveVolume lets the next PVC of a name bind a kept volume.
-func (s *Server) reserveVolume(ctx context.Context, name *volumedata.ClaimName, kept keptvolumes.Volume) error {
+// reserveVolume lets claim bind a kept volume. If claim has not been created yet, any PVC of its name can.
+func (s *Server) reserveVolume(ctx context.Context, claim *corev1.PersistentVolumeClaim, kept keptvolumes.Volume) error {
 	return s.updateVolume(ctx, kept.PV.Name, func(pv *corev1.PersistentVolume, status *persistent.Status) error {
 		sameClaim := pv.Spec.ClaimRef != nil && *pv.Spec.ClaimRef == *kept.PV.Spec.ClaimRef
 		if !sameClaim || !keptvolumes.HasKeptData(pv, *status) {
 			return fmt.Errorf("volume %s is no longer kept", pv.Name)
 		}
-		pv.Spec.ClaimRef = &corev1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: name.Namespace, Name: name.Name}
+		pv.Spec.ClaimRef = &corev1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: claim.Namespace, Name: claim.Name, UID: claim.UID}
 		status.Undeleted = persistent.Undeletion{Deleted: kept.Time, NamespaceUID: status.NamespaceUID}
 		return nil
 	})

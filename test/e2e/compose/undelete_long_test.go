@@ -58,6 +58,14 @@ func TestATenantUndoesItsDeletions(t *testing.T) {
 	p.asUser(0, "volume", "undelete", "--project", p.Namespace)
 	p.asUser(1, "volume", "undelete", "--project", p.Namespace)
 	expectData()
+
+	t.Log("a smaller PVC that names the volume would evade a quota")
+	volume := p.Troupe("get", "pvc", "db", "-o", "jsonpath={.spec.volumeName}")
+	p.compose("down", "--volumes")
+	p.TroupeIn(fmt.Sprintf(`{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "db"},
+		"spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}, "volumeName": %q}}`, volume),
+		slices.Concat(p.flags, []string{"create", "-f", "-"})...)
+	p.mentions(p.asUser(1, "volume", "undelete", "db"), "which the present PVC does not request")
 }
 
 func TestOnlyAnAdministratorRecoversAnEarlierNamespace(t *testing.T) {
