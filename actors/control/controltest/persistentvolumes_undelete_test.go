@@ -118,11 +118,15 @@ func TestAnUndeleteCallsOffAPendingDeletion(t *testing.T) {
 		pods := w.Names("pods", "default")
 		controltest.Update(w.World, claimKey, func(c *corev1.PersistentVolumeClaim) {
 			c.Finalizers, c.DeletionTimestamp = []string{"kubernetes.io/pvc-protection"}, new(metav1.Now())
+			c.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "StatefulSet", Name: "gone", UID: "gone"}}
 		})
 		w.submitUndelete("", "")
 		w.Advance(time.Second)
 		if w.Get(claimKey).GetDeletionTimestamp() != nil || w.status().Outcome.Error != "" {
 			t.Errorf("the PVC is still being deleted: %+v", w.status().Outcome)
+		}
+		if owners := w.Get(claimKey).GetOwnerReferences(); len(owners) > 0 {
+			t.Errorf("the PVC keeps a deleted owner, so it would be deleted again: %v", owners)
 		}
 		if w.runPods(); !slices.Equal(w.Names("pods", "default"), pods) {
 			t.Error("the pod was replaced")

@@ -8,7 +8,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"github.com/troupe-sh/troupe/actors/kit/reconcile"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/cluster/journal"
@@ -108,7 +110,23 @@ func (v *volume) cancelDeletion() []command.Change {
 	updated.Finalizers = slices.DeleteFunc(updated.Finalizers, func(f string) bool {
 		return f == metav1.FinalizerDeleteDependents || f == metav1.FinalizerOrphanDependents
 	})
+	updated.OwnerReferences = slices.DeleteFunc(updated.OwnerReferences, v.isDeletedOwner)
 	return []command.Change{command.Replace(v.claim, updated)}
+}
+
+// isDeletedOwner reports whether an owner of the PVC is gone or going, so that the garbage collector would delete the
+// PVC again.
+func (v *volume) isDeletedOwner(ref metav1.OwnerReference) bool {
+	kind := v.hub.Snapshot().KindNamed(schema.FromAPIVersionAndKind(ref.APIVersion, ref.Kind).GroupKind())
+	if kind == nil {
+		return false
+	}
+	namespace := ""
+	if kind.Namespaced {
+		namespace = v.claim.Namespace
+	}
+	owner := reconcile.Lookup(v.hub)(kind.Key(namespace, ref.Name))
+	return owner == nil || owner.GetUID() != ref.UID || owner.GetDeletionTimestamp() != nil
 }
 
 // prepareKeptDisk checks that a kept disk exists, and expands it to the volume's size.
