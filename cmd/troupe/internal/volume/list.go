@@ -173,6 +173,7 @@ func (v *volumes) rows(ctx context.Context) (rows []volumeRow, err error) {
 var statusByVerb = map[persistent.Verb]string{
 	persistent.BackUp: "BackingUp", persistent.Restore: "Restoring", persistent.Move: "Moving",
 	persistent.FailOver: "FailingOver", persistent.Adopt: "Adopting", persistent.Import: "Importing",
+	persistent.Undelete: "Undeleting",
 }
 
 // volumeRows returns a row for each managed volume, by name, and for each orphaned disk, by NODE/ID.
