@@ -31,7 +31,7 @@ services:
 	p.expect("replaced by run", p.replacedBy("run", "--rm", "proxy", "true"), "")
 	p.expect("replaced for an edit", p.replacedBy("up"), "proxy")
 	p.expect("files", p.inside("proxy", "cat /conf/site")+" "+p.inside("app", "cat /data/file"), "again first")
-	p.mentions(p.Troupe("volume", "ls"), "Deleted, kept")
+	p.mentions(p.Troupe("volume", "ls", "--all"), "Deleted, kept")
 	p.expect("replaced by the next run", p.replacedBy("up"), "")
 
 	t.Log("a source that is empty or missing changes nothing")
