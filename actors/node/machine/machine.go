@@ -62,6 +62,7 @@ type machine struct {
 	listing          bool       // the runtime's images are being listed
 	reportedAt       time.Time  // when the status was last written
 	registering      bool       // the pending commit writes the Registration
+	labeling         bool       // the pending commit writes the standard labels and annotations
 	settingsCompared bool       // the Node has been checked for settings that it cannot take
 
 	statusEvents []command.Change // follow the pending write of the status, if that succeeds
@@ -216,7 +217,7 @@ func (m *machine) checked(ctx actor.Context, c observation) {
 		m.state.configured = false // the runtime may have restarted
 	}
 	m.state.runtime, m.state.runtimeErr = c.runtime, c.runtimeErr
-	m.state.configureFailed, m.state.registerTried = false, false
+	m.state.configureFailed, m.state.registerTried, m.state.labelsRefused = false, false, false
 	m.state.ipv6Refused = false
 	m.state.recheck = m.config.Network.CNI || m.config.CNIChain // the CNI configuration may have changed
 	// The images are listed in a separate call, because a pull can block it.
@@ -315,7 +316,8 @@ func (m *machine) report(ctx actor.Context) {
 		m.writer.Commit(ctx, command.Replace(node, annotated))
 		return
 	}
-	if labeled := m.state.withLabels(node); labeled != nil {
+	if labeled := m.state.withLabels(node); labeled != nil && !m.state.labelsRefused {
+		m.labeling = true
 		m.writer.Commit(ctx, command.Replace(node, labeled))
 		return
 	}
@@ -391,6 +393,10 @@ func (m *machine) committed(ctx actor.Context, c *command.Committed) {
 			m.state.labelsApplied = true
 		}
 		m.state.registerTried = !apierrors.IsConflict(err) // after a conflict, do not wait for the next check
+	}
+	if m.labeling {
+		m.labeling = false
+		m.state.labelsRefused = err != nil && !apierrors.IsConflict(err)
 	}
 	events := m.statusEvents
 	m.statusEvents = nil

@@ -99,6 +99,23 @@ func TestARefusedRegistrationDoesNotDelayTheStatus(t *testing.T) {
 	})
 }
 
+func TestRefusedLabelsDoNotDelayTheStatus(t *testing.T) {
+	w := newWorld()
+	w.node, w.updateErr = existingNode(), errors.New("the leader refuses this")
+	runAs(t, w, clusterMember, func(w *world) {
+		w.Start()
+		w.Advance(time.Minute)
+		if got := ready(w.current()); got != "True" {
+			t.Errorf("Ready is %s, want True", got)
+		}
+		w.set(func() { w.updateErr = nil })
+		w.Advance(time.Minute)
+		if labels := w.current().Labels; labels[corev1.LabelHostname] == "" {
+			t.Errorf("got the labels %v, want the standard ones", labels)
+		}
+	})
+}
+
 // A failed write is retried after a second, and the next check is after 5 s.
 func TestARegistrationThatConflictsIsRetriedBeforeTheNextCheck(t *testing.T) {
 	w := newWorld()

@@ -68,6 +68,8 @@ type state struct {
 	labelsApplied bool // the Node has had the labels of the Registration since the start
 	registerTried bool // the Registration has been written, or refused, since the last check
 
+	labelsRefused bool // the standard labels wait for the next check, so that they do not hold the status back
+
 	shuttingDown bool // the host is shutting down
 	stopStage    nodecondition.StopStage
 
