@@ -57,11 +57,22 @@ func (a *copyActivity) settled(ids []string, podsStopped time.Time) bool {
 		return false
 	}
 	idle := min(time.Since(a.lastEnd), time.Since(podsStopped))
-	isOutdated := func(id string) bool { return a.succeeded[id].Before(podsStopped) }
-	if slices.ContainsFunc(ids, isOutdated) {
+	if a.anyOlder(ids, podsStopped) {
 		return idle >= copyRequestWait
 	}
 	return idle >= copyRecordWait
+}
+
+// copiedSince reports whether each disk has had a successful copy that began at t or later.
+func (a *copyActivity) copiedSince(ids []string, t time.Time) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return !a.anyOlder(ids, t)
+}
+
+// anyOlder reports whether a disk's last successful copy began before t. The caller holds a.mu.
+func (a *copyActivity) anyOlder(ids []string, t time.Time) bool {
+	return slices.ContainsFunc(ids, func(id string) bool { return a.succeeded[id].Before(t) })
 }
 
 func (a *copyActivity) await(ctx context.Context, records []disk.Record) error {
@@ -73,13 +84,24 @@ func (a *copyActivity) await(ctx context.Context, records []disk.Record) error {
 		}
 	}
 	for len(ids) > 0 && !a.settled(ids, podsStopped) {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(copyPoll):
+		// A frequent schedule can leave no pause between copies. The leader knew of the stop when it requested these.
+		if a.copiedSince(ids, podsStopped.Add(copyRequestWait)) {
+			return waitFor(ctx, copyRecordWait)
+		}
+		if err := waitFor(ctx, copyPoll); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+func waitFor(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(d):
+		return nil
+	}
 }
 
 // AwaitLastCopies waits until the leader has updated the standby copies of this node's volumes, or has stopped

@@ -29,6 +29,7 @@ func TestAShutdownWaitsForTheLastCopies(t *testing.T) {
 		"a long copy":                    {primary, []attempt{{second, 20 * second, nil}}, 20*second + copyRecordWait},
 		"a copy that began too early":    {primary, []attempt{{-second, second, nil}}, second + copyRequestWait},
 		"a repeated copy":                {primary, []attempt{{second, 2 * second, errUnavailable}, {5 * second, 8 * second, nil}}, 8*second + copyRecordWait},
+		"copies without a pause":         {primary, []attempt{{second, 6 * second, nil}, {6 * second, 9 * second, nil}, {9 * second, 2 * time.Minute, nil}}, 9*second + copyRecordWait},
 		"a copy beyond the limit":        {primary, []attempt{{second, 2 * time.Minute, nil}}, time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
