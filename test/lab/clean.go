@@ -12,6 +12,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/troupe-sh/troupe/internal/agentdirs"
 )
 
 // shimCleanupTimeout bounds the wait for processes that clean up after a shim.
@@ -166,6 +168,7 @@ func (h *Host) forceRemove() {
 	for _, c := range slices.Backward(cgroups(h.Cgroup)) {
 		_ = unix.Rmdir(c)
 	}
+	_ = agentdirs.Dirs{Data: h.Data}.RemoveHostRecord() // an earlier release's purge leaves it too
 	removeDir(h.t, h.Dir)
 }
 
