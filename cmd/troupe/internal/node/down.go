@@ -91,7 +91,7 @@ func NewDown(a *connection.Agent, streams genericiooptions.IOStreams) *cobra.Com
 	cmd.Flags().BoolVar(&purge, "purge", false, "Also delete everything that the agent created on this host, including its data directory")
 	cmd.Flags().BoolVar(&hostShutdown, "host-shutdown", false, "First terminate the pods gracefully and in order of priority, within the agent's shutdown grace period")
 	volumes.add(cmd)
-	cmd.Flags().DurationVar(&grace, "grace", defaultGracePeriod, "Time that containers get to exit after SIGTERM, before they are killed. With CSI, NFS or iSCSI volumes, each priority gets this time")
+	cmd.Flags().DurationVar(&grace, "grace", defaultGracePeriod, "Time that containers get to exit after SIGTERM, before they are killed. If the pods stop in order of priority, each priority gets this time")
 	return cmd
 }
 
