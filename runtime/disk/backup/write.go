@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"github.com/kopia/kopia/snapshot"
 
 	"github.com/troupe-sh/troupe/runtime/disk/backup/order"
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
 // backUp creates a backup. The backup is listed, and takes the place of an older one, only after it has been read back.
@@ -23,7 +25,11 @@ func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snap
 		return order.Report{}, err
 	}
 	defer t.Close()
-	if err := expireSurplus(ctx, r, o, older); err != nil {
+	expirable, err := expirableBy(ctx, t, o, older)
+	if err != nil {
+		return order.Report{}, err
+	}
+	if err := expireSurplus(ctx, r, o, expirable); err != nil {
 		return order.Report{}, err
 	}
 	c := &capture{tree: t, scratch: o.Scratch, askAgent: askAgent}
@@ -45,11 +51,34 @@ func backUp(ctx context.Context, r repo.Repository, o order.Order, older []*snap
 		if _, err := snapshot.SaveSnapshot(ctx, w, manifest); err != nil {
 			return err
 		}
-		return expire(ctx, w, o, older)
+		return expire(ctx, w, o, expirable)
 	}); err != nil {
 		return order.Report{}, err
 	}
 	return order.Report{Backups: []order.Backup{backupOf(manifest)}, Sent: sent.Load()}, nil
+}
+
+// expirableBy returns the older backups that a backup of t can replace. A host's directory may be empty only because its
+// disk is not mounted, so its backups with files and those without are counted separately.
+func expirableBy(ctx context.Context, t *tree.Tree, o order.Order, older []*snapshot.Manifest) ([]*snapshot.Manifest, error) {
+	if o.HostFiles == nil {
+		return older, nil
+	}
+	found := errors.New("a file was found")
+	err := t.Walk(ctx, o.Scratch, func(e tree.Entry) error {
+		if e.HasContent() {
+			return found
+		}
+		return nil
+	})
+	hasFiles := errors.Is(err, found)
+	if err != nil && !hasFiles {
+		return nil, err
+	}
+	return slices.DeleteFunc(slices.Clone(older), func(m *snapshot.Manifest) bool {
+		hadFiles := m.Stats.TotalFileCount > 0
+		return hadFiles != hasFiles
+	}), nil
 }
 
 // expireSurplus deletes the scheduled backups beyond o.Keep before a new one is written. A repository that is too full

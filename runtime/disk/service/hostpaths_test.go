@@ -50,3 +50,30 @@ func TestAHostPathsBackupHasNeitherTheRepositoryNorTheAgentsData(t *testing.T) {
 		t.Errorf("after the restore, the node reports %v", found)
 	}
 }
+
+func TestAnEmptyHostPathExpiresNoBackupWithFiles(t *testing.T) {
+	host := t.TempDir()
+	l := newLocation(t, "node:"+t.TempDir())
+	l.config.Store = disk.Open(disk.Dir(t.TempDir()), "none", l.config.Log)
+	repository, _, err := persistent.RepositoryOf(l.secret, "shop/_shop.db")
+	must.Succeed(t, err)
+	backUp := func() string {
+		return must.Get(l.BackUpDisk(t.Context(), &messages.BackUpDisk{
+			HostPath: &messages.HostPath{Claim: "shop/_shop.db", Base: host, Path: "."},
+			To:       repository, Scheduled: true, Keep: 1, LongestPause: durationpb.New(time.Minute),
+		}))(t).Backup
+	}
+	table := filepath.Join(host, "table")
+	must.Succeed(t, os.WriteFile(table, []byte("orders"), 0o644))
+	withFiles := backUp()
+	must.Succeed(t, os.Remove(table))
+	backUp()
+	want := []string{withFiles, backUp()}
+	var got []string
+	for _, b := range must.Get(l.ListBackups(t.Context(), repository))(t).Backups {
+		got = append(got, b.Id)
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the backups are %q, want %q", got, want)
+	}
+}
