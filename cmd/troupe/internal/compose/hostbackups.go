@@ -31,7 +31,8 @@ func (u *up) recordHostPaths(ctx context.Context, whole *convert.Plan) error {
 		return nil
 	}
 	entries, warnings := hostpaths.Plan(u.hostProject(ctx, whole))
-	err := retry.RetryOnConflict(retry.DefaultBackoff, func() error { return u.writeHostRecords(ctx, entries, whole) })
+	isRace := func(err error) bool { return apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) }
+	err := retry.OnError(retry.DefaultBackoff, isRace, func() error { return u.writeHostRecords(ctx, entries, whole) })
 	switch {
 	case apierrors.IsForbidden(err):
 		warnings = []string{"the project's files and bind mounts are not backed up: only an administrator's \"up\" adds them to the backups"}
@@ -47,8 +48,7 @@ func (u *up) recordHostPaths(ctx context.Context, whole *convert.Plan) error {
 func (u *up) hostProject(ctx context.Context, whole *convert.Plan) hostpaths.Project {
 	p := hostpaths.Project{ID: whole.Project, Directory: u.file.WorkingDir, Schedule: whole.BackupSchedule, Sources: u.file.Sources, Inputs: u.file.Inputs}
 	for _, m := range whole.HostMounts {
-		starts := slices.ContainsFunc(u.plan.Services, func(s convert.Service) bool { return s.Name == m.Service })
-		if starts || !isMissing(m.Source) {
+		if u.starts(m) || !isMissing(m.Source) {
 			p.Mounts = append(p.Mounts, m)
 		}
 	}
@@ -63,6 +63,19 @@ func (u *up) hostProject(ctx context.Context, whole *convert.Plan) hostpaths.Pro
 		p.MountPoints = append(p.MountPoints, m.Mountpoint)
 	}
 	return p
+}
+
+// starts reports whether this run starts the service of m.
+func (u *up) starts(m convert.HostMount) bool {
+	return slices.ContainsFunc(u.plan.Services, func(s convert.Service) bool { return s.Name == m.Service })
+}
+
+// takesOver reports whether this node's files of e replace another node's in the backups. If the run starts no service
+// that mounts them, they may be a mere checkout, while the other node has the app's data.
+func (u *up) takesOver(e *hostpaths.Entry, whole *convert.Plan) bool {
+	return len(e.Mounts) == 0 || slices.ContainsFunc(whole.HostMounts, func(m convert.HostMount) bool {
+		return u.starts(m) && slices.Contains(e.Mounts, m.Source)
+	})
 }
 
 func isMissing(path string) bool {
@@ -91,10 +104,14 @@ func (u *up) writeHostRecords(ctx context.Context, entries []*hostpaths.Entry, w
 		return err
 	}
 	for _, e := range entries {
-		if err := u.writeHostRecord(ctx, e, records[e.Name]); err != nil {
+		live := records[e.Name]
+		delete(records, e.Name)
+		if live != nil && nodeOfRecord(live) != u.node && !u.takesOver(e, whole) {
+			continue
+		}
+		if err := u.writeHostRecord(ctx, e, live); err != nil {
 			return err
 		}
-		delete(records, e.Name)
 	}
 	// Like a PVC, a directory that the file no longer mounts keeps its backups while it has data of its own.
 	for _, v := range records {

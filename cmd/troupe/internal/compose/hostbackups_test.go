@@ -30,3 +30,14 @@ func TestAnUpWithoutTheOverrideFileEndsNoBackupOfAHostPath(t *testing.T) {
 		t.Errorf("the schedule is %q, want @hourly", got)
 	}
 }
+
+func TestAnUpOnAnotherNodeTakesOverOnlyTheMountsThatItStarts(t *testing.T) {
+	whole := &convert.Plan{HostMounts: []convert.HostMount{{Service: "db", Source: "/srv/shop/db"}}}
+	db := &hostpaths.Entry{HostPath: persistent.HostPath{Mounts: []string{"/srv/shop/db"}}}
+	for service, want := range map[string]bool{"db": true, "web": false} {
+		u := &up{plan: &convert.Plan{Services: []convert.Service{{Name: service}}}}
+		if got := u.takesOver(db, whole); got != want {
+			t.Errorf("up %s takes over the backups of db: %t, want %t", service, got, want)
+		}
+	}
+}
