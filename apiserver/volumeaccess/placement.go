@@ -48,7 +48,7 @@ func selectNode(hub *journal.Hub, claim *corev1.PersistentVolumeClaim, class *st
 	for _, pv := range journal.MustList[*corev1.PersistentVolume](hub, "") {
 		s, err := persistent.StatusOf(pv)
 		ref := pv.Spec.ClaimRef
-		if err != nil || ref == nil || pv.Status.Phase == corev1.VolumeReleased {
+		if err != nil || !persistent.Ours(pv) || ref == nil || pv.Status.Phase == corev1.VolumeReleased {
 			continue
 		}
 		volumeCount[s.Node]++

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/cluster/journal"
 	"github.com/troupe-sh/troupe/messages"
 )
@@ -59,10 +60,14 @@ func (a repositoryAccess) open(ctx context.Context, hub *journal.Hub, disks Disk
 	return r, err
 }
 
-// holdsBackups reports whether a volume was backed up to a location. It covers repositories that
+// holdsBackups reports whether a volume or a host path was backed up to a location. It covers repositories that
 // were never verified, because a manifest or an earlier release created their Secret.
 func holdsBackups(hub *journal.Hub, location string) bool {
-	return slices.ContainsFunc(builtInVolumeStatuses(hub), func(s persistent.Status) bool {
+	statuses := builtInVolumeStatuses(hub)
+	for _, r := range volumepolicy.HostRecordsIn(journal.MustList[*corev1.PersistentVolume](hub, "")) {
+		statuses = append(statuses, r.Status)
+	}
+	return slices.ContainsFunc(statuses, func(s persistent.Status) bool {
 		return slices.ContainsFunc(s.LastBackups(repositoriesIn(hub)), func(b persistent.BackupRecord) bool { return b.Location == location })
 	})
 }

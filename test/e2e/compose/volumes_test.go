@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/runtime/container/suite"
 	"github.com/troupe-sh/troupe/test/e2e"
 	"github.com/troupe-sh/troupe/test/lab"
@@ -63,7 +64,7 @@ func TestUpResumesAfterItIsKilled(t *testing.T) {
 		t.Fatal(err)
 	}
 	for event := range volumes.ResultChan() {
-		if pv, ok := event.Object.(*corev1.PersistentVolume); ok && pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.Namespace == p.Namespace {
+		if pv, ok := event.Object.(*corev1.PersistentVolume); ok && persistent.Ours(pv) && pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.Namespace == p.Namespace {
 			break
 		}
 	}
