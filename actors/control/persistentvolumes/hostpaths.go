@@ -181,7 +181,7 @@ func (v *volume) replaceHostPods(job *persistent.Job) (changes []command.Change)
 	}
 	for _, p := range pods {
 		if p.DeletionTimestamp == nil {
-			changes = append(changes, command.BeginDelete(p, v.now))
+			changes = append(changes, v.evict(p))
 		}
 	}
 	return changes
