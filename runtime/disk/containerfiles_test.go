@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"errors"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"github.com/troupe-sh/troupe/api/containerfiles"
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/runtime/container"
+	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
 
 // stoppedContainer has a writable layer with only mount points, and the VOLUMEs /config and /lib/db below dir. Each
@@ -100,4 +102,30 @@ func TestAnInterruptedMoveOfChangedFilesIsCompleted(t *testing.T) {
 	must.Succeed(t, os.MkdirAll(staging, 0o700), os.Rename(c.Dirs[0].HostPath, filepath.Join(staging, "0")))
 	must.Get(s.KeepFiles(t.Context(), c))(t)
 	expectKeptFiles(t, s, "etc/hosts", "upload")
+}
+
+// The container has renamed /lib, which has the mount point of a VOLUME, and has created a file in its place.
+func TestAVolumeIsKeptAlthoughItsPathIsTaken(t *testing.T) {
+	s, c := Open(t.TempDir(), "", slog.Default()), stoppedContainer(t, t.TempDir())
+	writeFileIn(t, c.Dirs[0], "lib", "in the way")
+	c.Dirs[2].Filled = time.Now().Add(-time.Hour)
+	must.Get(s.KeepFiles(t.Context(), c))(t)
+	kept := os.DirFS(must.Get(s.UnregisteredFiles())(t)[0].Path)
+	for _, pattern := range []string{"lib", "volume-*/default"} {
+		if found := must.Get(fs.Glob(kept, pattern))(t); len(found) != 1 {
+			t.Errorf("%s matches %v, want one file", pattern, found)
+		}
+	}
+}
+
+// /dev/shm is another file system, so a copy would fill the file's holes.
+func TestASparseFileDoesNotFillTheDiskForVolumes(t *testing.T) {
+	elsewhere := must.Get(os.MkdirTemp("/dev/shm", "troupe-test-"))(t)
+	t.Cleanup(func() { must.Succeed(t, os.RemoveAll(elsewhere)) })
+	s, c := Open(t.TempDir(), "", slog.Default()), stoppedContainer(t, elsewhere)
+	writeFileIn(t, c.Dirs[0], "sparse", "") // without data, so that a failing test fills no disk
+	must.Succeed(t, os.Truncate(filepath.Join(c.Dirs[0].HostPath, "sparse"), 1<<60))
+	if kept, err := s.KeepFiles(t.Context(), c); kept || !errors.Is(err, tree.ErrNoRoom) || len(must.Get(os.ReadDir(s.dir))(t)) > 0 {
+		t.Errorf("kept is %t with the error %v, want a lack of space and nothing in %s", kept, err, s.dir)
+	}
 }

@@ -2,6 +2,7 @@ package changes
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"io/fs"
 	"os"
@@ -12,6 +13,7 @@ import (
 	continuity "github.com/containerd/continuity/fs"
 	"golang.org/x/sys/unix"
 
+	"github.com/troupe-sh/troupe/internal/dirwalk"
 	"github.com/troupe-sh/troupe/runtime/container"
 	"github.com/troupe-sh/troupe/runtime/disk/tree"
 )
@@ -72,16 +74,16 @@ func copyDir(ctx context.Context, from, to string, scratch tree.Scratch) error {
 	if err := os.RemoveAll(partial); err != nil {
 		return err
 	}
-	usage, err := continuity.DiskUsage(ctx, from)
+	size, err := copySize(ctx, from)
 	if err != nil {
 		return err
 	}
-	if err := scratch.Room(usage.Size); err != nil {
+	if err := scratch.Room(size); err != nil {
 		return err
 	}
 	tidy(from)
 	if err := continuity.CopyDir(partial, from, continuity.WithAllowXAttrErrors()); err != nil {
-		return err
+		return errors.Join(err, os.RemoveAll(partial)) // it must not hold a full disk until the next attempt
 	}
 	copied, err := tree.Open(partial)
 	if err != nil {
@@ -97,20 +99,49 @@ func copyDir(ctx context.Context, from, to string, scratch tree.Scratch) error {
 	return os.RemoveAll(from)
 }
 
-// place renames from to containerPath below root. The container's symbolic links are resolved within root.
+// copySize returns the space that a copy of dir can take. It counts the holes of sparse files, because a copy to another
+// file system fills them.
+func copySize(ctx context.Context, dir string) (int64, error) {
+	const limit = 1 << 61 // prevents an overflow
+	var total int64
+	err := dirwalk.Unsorted(dir, func(_ string, e fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		info, err := e.Info()
+		if err != nil {
+			return err
+		}
+		total = min(total+min(info.Size(), limit), limit)
+		return ctx.Err()
+	})
+	if err != nil {
+		return 0, err
+	}
+	usage, err := continuity.DiskUsage(ctx, dir) // whole blocks, which matter for small files
+	return max(total, usage.Size), err
+}
+
+// place renames from to containerPath below root, or to a new name in root if the container has put a file or a loop of
+// symbolic links in the way.
 func place(from, root, containerPath string) error {
 	tidy(from)
-	target, err := continuity.RootPath(root, containerPath)
+	target, err := vacate(root, containerPath)
 	if err != nil {
-		return err
-	}
-	if err := os.RemoveAll(target); err != nil { // the mount point
-		return err
-	}
-	if err := os.MkdirAll(filepath.Dir(target), 0o755); err != nil {
-		return err
+		target = filepath.Join(root, "volume-"+rand.Text())
 	}
 	return os.Rename(from, target)
+}
+
+// vacate prepares containerPath below root as the target of a rename. The container's symbolic links are resolved within root.
+func vacate(root, containerPath string) (target string, err error) {
+	if target, err = continuity.RootPath(root, containerPath); err != nil {
+		return "", err
+	}
+	if err := os.RemoveAll(target); err != nil { // the mount point
+		return "", err
+	}
+	return target, os.MkdirAll(filepath.Dir(target), 0o755)
 }
 
 func exists(path string) bool {
