@@ -18,6 +18,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/troupe-sh/troupe/api/dockercompat"
 	"github.com/troupe-sh/troupe/api/persistent"
@@ -96,5 +97,10 @@ func RecordsOf(n *corev1.Node) (records []Record) {
 		return nil
 	}
 	records = records[:min(len(records), maxRecords)]
-	return slices.DeleteFunc(records, func(r Record) bool { return !diskID.MatchString(r.Disk) })
+	return slices.DeleteFunc(records, func(r Record) bool { return !r.isValid() })
+}
+
+func (r Record) isValid() bool {
+	problems := slices.Concat(validation.IsDNS1123Label(r.Namespace), validation.IsDNS1123Subdomain(r.Pod), validation.IsDNS1123Label(r.Container))
+	return diskID.MatchString(r.Disk) && len(problems) == 0
 }

@@ -47,8 +47,10 @@ func TestFilesAreKeptUnlessTheUserAskedForTheRemoval(t *testing.T) {
 }
 
 func TestANodeCanListOnlyDisksOfContainers(t *testing.T) {
-	valid := Record{Disk: DiskID("c", time.Unix(1, 0))}
-	n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{Annotation: Encode([]Record{{Disk: "pvc-1"}, valid})}}}
+	valid := Record{Disk: DiskID("c", time.Unix(1, 0)), Namespace: "shop", Pod: "app-1", Container: "app"}
+	ofAPVC, withAPath, withText := valid, valid, valid
+	ofAPVC.Disk, withAPath.Namespace, withText.Container = "pvc-1", "other/data", "run this command"
+	n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{Annotation: Encode([]Record{ofAPVC, withAPath, withText, valid})}}}
 	if got := RecordsOf(n); len(got) != 1 || got[0].Disk != valid.Disk {
 		t.Errorf("got %+v, want only the disk %s", got, valid.Disk)
 	}

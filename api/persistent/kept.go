@@ -89,6 +89,8 @@ func IsOfEarlierNamespace(v *corev1.PersistentVolume, s Status, current *corev1.
 		return true
 	case s.NamespaceUID != "":
 		return s.NamespaceUID != current.UID
+	case strings.HasPrefix(v.Name, ContainerFilesPrefix): // it can be newer than a namespace that has replaced its own
+		return true
 	}
 	return v.CreationTimestamp.Before(&current.CreationTimestamp)
 }

@@ -75,6 +75,7 @@ func TestWhoSeesKeptDataAndWhichIsRecoveredByDefault(t *testing.T) {
 		"without a UID, the date decides": {[]api.Object{released("a", "db", 9, persistent.Status{}), released("b", "log", 11, persistent.Status{})}, "b* a*", "b*"},
 		"a PVC that names the volume":     {[]api.Object{released("a", "db", 9, previous), claimOf("db", "a", "new")}, "a*", ""},
 		"a container's files are no PVC":  {[]api.Object{released("a", "db", 9, previous), released("b", "pod.app", 15, files)}, "b a*", ""},
+		"files that have lost their UID":  {[]api.Object{released("files-1", "pod.app", 15, persistent.Status{})}, "files-1", ""},
 		"only the last deleted namespace": {[]api.Object{released("a", "db", 9, previous), released("b", "log", 5, first)}, "a* b", ""},
 		"not even after its recovery":     {bound("db", persistent.Undeletion{Deleted: day(9), NamespaceUID: "previous"}, released("b", "log", 5, first)), "b", ""},
 	} {
