@@ -29,13 +29,15 @@ services:
 	p.compose("up")
 	p.expect("file", p.inside("app", "cat /data/photo"), "original")
 
-	t.Log("a PVC that they have taken gets its copy, and its files are kept")
+	t.Log("a PVC that they have taken gets its copy only on request, and its files are kept")
 	deletePVC()
 	p.TroupeIn(`{apiVersion: v1, kind: PersistentVolumeClaim, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 16Mi}}},
   metadata: {name: bind-data, annotations: {compose.troupe.sh/import: pending},
     labels: {app.kubernetes.io/managed-by: troupe-compose, app.kubernetes.io/instance: `+p.Namespace+`}}}`, "create", "-f", "-")
 	e2e.WaitOutput(t, p.Host, "started", "exec", "deployment/app", "--", "ls", "/data")
-	p.mentions(p.compose("up"), "previous data is kept")
+	p.mentions(p.fails("up"), "nothing was changed", "--import", "compose.troupe.sh/import=done")
+	p.expect("files after the refusal", p.inside("app", "ls /data"), "started")
+	p.mentions(p.compose("up", "--import", "bind-data=data"), "previous data is kept")
 	p.expect("file", p.inside("app", "cat /data/photo"), "original")
 }
 

@@ -3,9 +3,13 @@ package compose
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/troupe-sh/troupe/api/persistent"
+	"github.com/troupe-sh/troupe/internal/advice"
+	"github.com/troupe-sh/troupe/internal/volumetar"
+	"github.com/troupe-sh/troupe/sdk"
 )
 
 // A directory's first copy counts as done when "up" or the server has recorded its end. Files in the PVC prove
@@ -39,6 +43,34 @@ func (u *up) readDataOrigins(ctx context.Context) error {
 // services may have returned to a chosen mount's directory, and a read-only directory needs its [copyRecord].
 func (u *up) isAlreadyFilled(claim *object) bool {
 	return u.dataOrigins[claim.GetName()].Verb.Replaces() && !isChosen(claim) && !u.isReadOnlyCopy(claim)
+}
+
+// checkFirstCopy fails if a first copy would replace files that may be the app's current data. Only the user knows
+// whether they are, or whether a pod wrote them to an empty volume.
+func (u *up) checkFirstCopy(ctx context.Context, f fill) error {
+	isNamed := slices.ContainsFunc(slices.Collect(maps.Keys(u.imports)), func(name string) bool { return u.namedVolume(name) == f.claim })
+	mayReplace := isNamed || f.isRequested() || u.isReadOnlyCopy(f.claim)
+	if mayReplace || u.existing[keyOf(f.claim)] == nil || !u.hasFiles(ctx, f.claim) {
+		return nil
+	}
+	return fmt.Errorf(`%s has files, but no finished copy of %s is recorded: to replace them, run "troupe compose up --import %s"; `+
+		`to keep them instead, run "troupe -n %s annotate --overwrite %[1]s %[5]s=%[6]s"`,
+		keyOf(f.claim), f.source, advice.Quote(f.claim.GetName()+"="+f.source), u.namespace, importAnnotation, importDone)
+}
+
+// hasFiles reports whether a PVC is known to have files.
+func (t *target) hasFiles(ctx context.Context, claim *object) bool {
+	export, err := t.client.ExportVolume(sdk.WithWarnings(ctx, func(string) {}), t.namespace, claim.GetName())
+	if err != nil {
+		return false
+	}
+	defer export.Close()
+	archive := volumetar.NewReader(export, &volumetar.Warnings{})
+	for {
+		if entry, err := archive.Next(); err != nil || entry.Path != "." {
+			return err == nil
+		}
+	}
 }
 
 // mountsUnfilled reports whether a workload would use the PVC of a fill before that PVC has its first data.

@@ -129,7 +129,9 @@ func (u *up) mayBeRolledBack(claim *object) bool {
 	if origin.Verb == "" || origin.Verb == persistent.Import || origin.Disk == annotations[comparedAnnotation] {
 		return false
 	}
-	createdByRestore := annotations[importAnnotation] == "" && origin.Verb == persistent.Restore
+	// A restore creates a PVC without records. Once "up" has taken that over, the app may have written to it.
+	isNewToProject := u.existing[keyOf(claim)].GetAnnotations()[originAnnotation] == ""
+	createdByRestore := isNewToProject && origin.Verb == persistent.Restore
 	return annotations[copyRecordAnnotation] != "" || createdByRestore
 }
 

@@ -115,7 +115,7 @@ func (u *up) checkImports(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("the import into %s is unfinished, and its directory is missing: restore the directory, or delete the PVC", keyOf(claim)))
 		}
 	}
-	errs = append(errs, concurrently(u.fills, func(f fill) error { return u.checkFill(ctx, f) }))
+	errs = append(errs, concurrently(u.fills, func(f fill) error { return errors.Join(u.checkFirstCopy(ctx, f), u.checkFill(ctx, f)) }))
 	return errors.Join(errs...)
 }
 
