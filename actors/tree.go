@@ -137,7 +137,7 @@ func Control(d ControlDeps, features ...supervise.Node) supervise.Node {
 			d.Family(api.Claims, "provisions a local volume", []string{api.StorageClasses}, persistentvolumes.RouteClaims(hub), func(key api.Key) actor.Producer {
 				return reconcile.New(shell, persistentvolumes.NewClaim(hub, key, d.Disks))
 			}),
-			d.Family(api.Volumes, "expands, copies, backs up, moves and deletes a local volume", []string{api.Claims, "nodes", "pods", api.Secrets}, persistentvolumes.RouteWithPlannedStops(hub), func(key api.Key) actor.Producer {
+			d.Family(api.Volumes, "expands, copies, backs up, moves and deletes a local volume", []string{api.Claims, "nodes", "pods", api.Secrets}, persistentvolumes.Route(hub), func(key api.Key) actor.Producer {
 				return reconcile.New(shell, persistentvolumes.New(hub, key, persistentvolumes.Config{
 					Disks: d.Disks, FetchImages: d.FetchImages, Detection: d.Patience.Filled().Silence, StateBackups: d.StateBackups,
 				}))

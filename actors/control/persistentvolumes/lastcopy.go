@@ -7,11 +7,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/troupe-sh/troupe/actors/kit/shutdown"
-	"github.com/troupe-sh/troupe/api"
 	"github.com/troupe-sh/troupe/api/command"
 	"github.com/troupe-sh/troupe/api/nodecondition"
 	"github.com/troupe-sh/troupe/api/persistent"
-	"github.com/troupe-sh/troupe/cluster/journal"
 )
 
 // Planned work on a node must lose no writes. When a volume's pods begin to stop on a node that is cordoned or
@@ -112,18 +110,7 @@ func (v *volume) lacksLastCopy(s persistent.Status) bool {
 	return s.LastCopy == persistent.LastCopyDue || nodeHasStopped && s.LastCopy != persistent.LastCopyDone
 }
 
-// RouteWithPlannedStops is [Route], and also returns the volumes that a node's cordon or stop affects.
-func RouteWithPlannedStops(hub *journal.Hub) func(journal.Changed) []api.Key {
-	route := Route(hub)
-	return func(c journal.Changed) []api.Key {
-		isNodeUpdate := c.Old != nil && c.New != nil && c.New.Key.Resource == "nodes"
-		if !isNodeUpdate || !hub.Snapshot().Any(api.Volumes) {
-			return route(c)
-		}
-		was, is := journal.MustDecode[*corev1.Node](c.Old), journal.MustDecode[*corev1.Node](c.New)
-		if was.Spec.Unschedulable != is.Spec.Unschedulable || nodecondition.StopStageOf(was) != nodecondition.StopStageOf(is) {
-			return keysOf(hub, api.Volumes)
-		}
-		return route(c)
-	}
+// plannedStopChanged reports whether a node was cordoned or uncordoned, or has reached another stage of a stop.
+func plannedStopChanged(was, is *corev1.Node) bool {
+	return was.Spec.Unschedulable != is.Spec.Unschedulable || nodecondition.StopStageOf(was) != nodecondition.StopStageOf(is)
 }

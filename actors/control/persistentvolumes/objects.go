@@ -179,7 +179,9 @@ func Route(hub *journal.Hub) func(journal.Changed) []api.Key {
 				}
 			}
 		case *corev1.Node:
-			if was := journal.MustDecode[*corev1.Node](c.Old); c.New == nil || availabilityOf(was) != availabilityOf(o) || diskFailed(was) != diskFailed(o) {
+			was := journal.MustDecode[*corev1.Node](c.Old)
+			healthChanged := c.New == nil || availabilityOf(was) != availabilityOf(o) || diskFailed(was) != diskFailed(o)
+			if healthChanged || was != nil && plannedStopChanged(was, o) {
 				return keysOf(hub, api.Volumes)
 			}
 		}
