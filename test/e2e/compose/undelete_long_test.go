@@ -106,6 +106,7 @@ func TestOnlyAnAdministratorRecoversAnEarlierNamespace(t *testing.T) {
 	admin.mentions(admin.Troupe("volume", "ls"), "PVCDeleted (earlier namespace)")
 	admin.mentions(admin.Troupe("why", "deployment", "app"), "from an earlier namespace")
 	admin.mentions(admin.refuses("volume", "undelete", "--all"), "--earlier-namespace")
+	admin.mentions(admin.refuses("volume", "undelete", "db"), "--earlier-namespace")
 	admin.Troupe(undelete...)
 	admin.Troupe("rollout", "status", "deployment/app")
 	tenant.compose("down")

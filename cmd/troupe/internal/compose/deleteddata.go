@@ -25,14 +25,14 @@ func (t *target) noteDeletedData(ctx context.Context, used ...string) {
 			current = append(current, name)
 		}
 	}
-	note := func(claims []string, origin string) {
+	note := func(claims []string, origin string, flags ...string) {
 		if slices.Sort(claims); len(claims) > 0 {
 			t.printLine(t.ErrOut, fmt.Sprintf("Note: the deleted data of PVC %s%s is kept: %q brings it back, and keeps any new data too.",
-				strings.Join(claims, ", "), origin, persistent.UndeleteCommand(t.namespace, claims...)))
+				strings.Join(claims, ", "), origin, persistent.UndeleteCommand(t.namespace, slices.Concat(claims, flags)...)))
 		}
 	}
 	note(current, "")
-	note(earlier, " from an earlier namespace of this name")
+	note(earlier, " from an earlier namespace of this name", "--earlier-namespace")
 }
 
 // plannedClaims returns the names of the PVCs that the selected services mount.

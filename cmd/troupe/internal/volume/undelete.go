@@ -56,7 +56,7 @@ func (v *volumes) newUndelete() *cobra.Command {
 	flags := cmd.Flags()
 	flags.BoolVar(&q.all, "all", false, "Recover all deleted PVCs of the namespace")
 	flags.StringVar(&q.project, "project", "", "Recover all deleted PVCs of this Compose project")
-	flags.BoolVar(&q.earlier, "earlier-namespace", false, "With --all or --project, recover those of the deleted namespace that had this name; needs an administrator")
+	flags.BoolVar(&q.earlier, "earlier-namespace", false, "Recover the PVCs of the deleted namespace that had this name; needs an administrator")
 	flags.StringVar(&q.as, "as", "", "Recover the data as a new PVC with this name")
 	flags.StringVar(&q.volume, "volume", "", "PersistentVolume to recover (default that of the last deletion)")
 	return cmd
@@ -156,8 +156,12 @@ func (v *volumes) noteUndeleted(state deletions, s undeleteStep, result *volumed
 	for _, other := range state.keptFor(s.claim) {
 		sameNamespace := other.EarlierNamespace == s.data.GetEarlierNamespace()
 		if other != s.data && sameNamespace && other.Reason == string(persistent.PVCDeleted) {
+			args := []string{s.claim, "--volume", other.Volume}
+			if other.EarlierNamespace {
+				args = append(args, "--earlier-namespace")
+			}
 			fmt.Fprintf(v.ErrOut, "Note: %s was also deleted %s: %q recovers that data instead.\n",
-				s.claim, formatAge(other.Since.AsTime()), persistent.UndeleteCommand(v.namespace, s.claim, "--volume", other.Volume))
+				s.claim, formatAge(other.Since.AsTime()), persistent.UndeleteCommand(v.namespace, args...))
 		}
 	}
 }

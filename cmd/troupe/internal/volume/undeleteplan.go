@@ -29,8 +29,6 @@ func (q undeleteQuery) check(args []string) error {
 		return errors.New(`specify either PVCs, --project or --all: "troupe volume ls" lists the kept data`)
 	case len(args) != 1 && q.as+q.volume != "":
 		return errors.New("--as and --volume need exactly one PVC")
-	case q.earlier && !selectsMany:
-		return errors.New("--earlier-namespace applies only with --all or --project")
 	}
 	return nil
 }
@@ -97,10 +95,13 @@ func (d deletions) planClaim(name string, q undeleteQuery) (undeleteStep, error)
 	if q.volume != "" {
 		kept = slices.DeleteFunc(kept, func(k *volumedata.KeptData) bool { return k.Volume != q.volume })
 	}
+	if q.earlier {
+		kept = slices.DeleteFunc(kept, func(k *volumedata.KeptData) bool { return !k.EarlierNamespace })
+	}
 	last := slices.IndexFunc(kept, (*volumedata.KeptData).GetLastDeletion)
 	list := fmt.Sprintf("troupe volume ls -n %s -o wide", d.namespace)
 	switch byDefault := step.exists && q.volume == ""; {
-	case byDefault && live.DeletionTimestamp != nil:
+	case byDefault && live.DeletionTimestamp != nil && !q.earlier:
 	case last >= 0:
 		step.data = kept[last]
 	case byDefault && len(kept) == 0:
@@ -113,6 +114,9 @@ func (d deletions) planClaim(name string, q undeleteQuery) (undeleteStep, error)
 		return step, fmt.Errorf("%d volumes are retained for PVC %s: choose one with --volume; %q lists them", len(kept), name, list)
 	default:
 		step.data = kept[0]
+	}
+	if step.data.GetEarlierNamespace() && d.namespaceExists && !q.earlier {
+		return step, fmt.Errorf("the data of PVC %s is from an earlier namespace named %s: if the present one is the same team's, add --earlier-namespace", name, d.namespace)
 	}
 	return step, nil
 }

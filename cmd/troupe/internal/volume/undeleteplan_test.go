@@ -42,7 +42,12 @@ func TestWhatAnUndeleteRecovers(t *testing.T) {
 		{undeleteQuery{claims: []string{"log", "done", "db", "db"}}, "[db=db-new log=log-1]"},
 		{undeleteQuery{claims: []string{"db", "typo"}}, "no matching data"},
 		{undeleteQuery{claims: []string{"leaving"}}, "[leaving=]"},
-		{undeleteQuery{claims: []string{"payroll"}}, "[payroll=payroll-1]"},
+		{undeleteQuery{claims: []string{"payroll"}}, "add --earlier-namespace"},
+		{undeleteQuery{claims: []string{"db", "payroll"}}, "add --earlier-namespace"},
+		{undeleteQuery{claims: []string{"payroll"}, volume: "payroll-1"}, "add --earlier-namespace"},
+		{undeleteQuery{claims: []string{"payroll"}, as: "second"}, "add --earlier-namespace"},
+		{undeleteQuery{claims: []string{"payroll"}, earlier: true}, "[payroll=payroll-1]"},
+		{undeleteQuery{claims: []string{"log"}, earlier: true}, "no matching data"},
 		{undeleteQuery{claims: []string{"done"}}, "has no deletion to undo"},
 		{undeleteQuery{claims: []string{"done"}, volume: "empty"}, "[done=empty]"},
 		{undeleteQuery{claims: []string{"done"}, as: "second"}, "[second=empty]"},
@@ -58,5 +63,9 @@ func TestWhatAnUndeleteRecovers(t *testing.T) {
 		if got := fmt.Sprint(planned, err); !strings.Contains(got, c.want) {
 			t.Errorf("%+v: got %s, want %s", c.query, got, c.want)
 		}
+	}
+	state.namespaceExists, state.claims = false, nil
+	if _, err := state.plan(undeleteQuery{claims: []string{"payroll"}}); err != nil {
+		t.Errorf("without a present namespace: %v", err)
 	}
 }
