@@ -110,6 +110,7 @@ volumes: {uploads: {}}`)
 	p.expect("the files of web", p.inside("web", describeWeb), web)
 	p.expect("the owner of the database", p.inside("db", "stat -c %u /var/lib/db/base/1"), "70")
 	p.expect("replaced by up", p.replacedBy("up"), "")
+	p.Troupe("volume", "restore", "--missing") // it must know that the files are the restored ones
 
 	// A restore over the app's files keeps them.
 	p.inside("db", "echo later >/var/lib/db/later")

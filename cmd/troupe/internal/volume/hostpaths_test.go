@@ -60,6 +60,42 @@ func TestTheMountsInsideAnUnrecordedProjectAreMissed(t *testing.T) {
 	}
 }
 
+func TestADirectoryOnANewHostOfTheSameNameNeedsARestore(t *testing.T) {
+	records := shopRecords("a")
+	files, db := records[0], records[1]
+	files.Volume.CreationTimestamp, db.Volume.CreationTimestamp = metav1.Unix(200, 0), metav1.Unix(200, 0)
+	node := func(created int64) *corev1.Node {
+		return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "a", UID: "present", CreationTimestamp: metav1.Unix(created, 0)}}
+	}
+	for name, c := range map[string]struct {
+		record  volumepolicy.HostRecord
+		node    *corev1.Node
+		filesOn string
+		want    bool
+	}{
+		"the original node":      {db, node(100), "", false},
+		"a new node":             {db, node(300), "", true},
+		"restored to it":         {db, node(300), "present", false},
+		"restored to a lost one": {db, node(300), "lost", true},
+		"the Compose files":      {files, node(300), "", false},
+	} {
+		c.record.Volume.Annotations[filesOnAnnotation] = c.filesOn
+		if got := isUnconfirmed(c.record, c.node); got != c.want {
+			t.Errorf("%s: unconfirmed is %t, want %t", name, got, c.want)
+		}
+	}
+}
+
+func TestAFailedRestoreHoldsBackOnlyThePathsInItsDirectory(t *testing.T) {
+	for d, want := range map[hostDirectory]bool{
+		{"a", "/srv/shop"}: true, {"a", "/srv/shop/db"}: true, {"a", "/srv/shop2"}: false, {"b", "/srv/shop"}: false,
+	} {
+		if got := d.isIn(hostDirectory{"a", "/srv/shop"}); got != want {
+			t.Errorf("%v is held back: %t, want %t", d, got, want)
+		}
+	}
+}
+
 func TestServicesMoveOnlyAfterAllTheirBackupsAreRestored(t *testing.T) {
 	records, members := shopRecords("new"), map[string]bool{"new": true}
 	records[1].Status.Node = "old"

@@ -12,6 +12,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/troupe-sh/troupe/api/composelabels"
+	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/api/volumepolicy"
 	"github.com/troupe-sh/troupe/messages"
 	"github.com/troupe-sh/troupe/sdk"
@@ -36,26 +37,63 @@ func (v *volumes) restoreMissingHostPaths(ctx context.Context, nodes nodeDisks, 
 			fmt.Fprintf(v.ErrOut, "Warning: cannot check whether %s is missing: %v\n", r, err)
 		}
 	}
+	members, err := v.nodesByName(ctx)
+	if err != nil {
+		return 0, 0, err
+	}
+	var unrestored []hostDirectory
 	for _, r := range records {
 		options := sdk.RestoreOptions{Repository: from, Node: to}
-		files := found[r.Volume.Name]
+		files, target := found[r.Volume.Name], hostDirectory{to, r.Root()}
+		isLost := true
 		if _, isMember := nodes[r.Status.Node]; isMember {
-			if !files.GetMissing() && !files.GetEmpty() {
-				continue
-			}
+			isLost, target.node = files.GetMissing() || files.GetEmpty(), r.Status.Node
 			options.Node, options.OnlyMissing = "", len(r.Files) > 0
 		}
-		isOnlyEmpty := files.GetEmpty() && !files.GetMissing()
-		switch err := v.restoreHostPath(ctx, r, options, isOnlyEmpty); {
-		case errors.Is(err, errNothingLost):
-		case err != nil:
+		var err error
+		switch outer := slices.IndexFunc(unrestored, target.isIn); {
+		case isLost && outer >= 0:
+			err = fmt.Errorf("it is in %s, which must be restored first", unrestored[outer].path)
+		case isLost:
+			isOnlyEmpty := files.GetEmpty() && !files.GetMissing()
+			err = v.restoreHostPath(ctx, r, options, isOnlyEmpty)
+		case files != nil && isUnconfirmed(r, members[target.node]):
+			err = v.checkUnconfirmed(ctx, r, members[target.node], from)
+		default:
+			continue
+		}
+		if err != nil && !errors.Is(err, errNothingLost) {
 			missing, failed = missing+1, failed+1
 			fmt.Fprintf(v.ErrOut, "%s is not restored: %v\n", r, err)
-		default:
+			if isLost && len(r.Files) == 0 {
+				unrestored = append(unrestored, target)
+			}
+			continue
+		}
+		if err == nil {
 			missing++
 		}
+		v.confirmFiles(ctx, r, target.node)
 	}
 	return missing, failed, nil
+}
+
+type hostDirectory struct{ node, path string }
+
+// isIn reports whether a restore to d would create or fill outer.
+func (d hostDirectory) isIn(outer hostDirectory) bool {
+	return d.node == outer.node && persistent.PathContains(outer.path, d.path)
+}
+
+func (v *volumes) nodesByName(ctx context.Context) (map[string]*corev1.Node, error) {
+	nodes := map[string]*corev1.Node{}
+	for n, err := range sdk.For[*corev1.Node](v.client).All(ctx, metav1.ListOptions{}) {
+		if err != nil {
+			return nil, err
+		}
+		nodes[n.Name] = n
+	}
+	return nodes, nil
 }
 
 var errNothingLost = errors.New("no backup has files that the directory lacks")
@@ -85,12 +123,13 @@ func (v *volumes) moveProjects(ctx context.Context) error {
 	if err != nil || len(records) == 0 {
 		return err
 	}
+	nodes, err := v.nodesByName(ctx)
+	if err != nil {
+		return err
+	}
 	members := map[string]bool{}
-	for n, err := range sdk.For[*corev1.Node](v.client).All(ctx, metav1.ListOptions{}) {
-		if err != nil {
-			return err
-		}
-		members[n.Name] = true
+	for name := range nodes {
+		members[name] = true
 	}
 	deployments, err := listComposeObjects[*appsv1.Deployment](ctx, v.client)
 	if err != nil {

@@ -54,6 +54,7 @@ func (v *volumes) newRestore() *cobra.Command {
 			v.printRestored(v.label(claim), result)
 		}
 		if err == nil && v.hostPath != nil {
+			v.confirmFiles(ctx, *v.hostPath, result.Node)
 			return v.moveProjects(ctx)
 		} else if err == nil {
 			v.noteKeptData()
