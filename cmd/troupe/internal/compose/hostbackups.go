@@ -158,13 +158,21 @@ func (u *up) writeHostRecord(ctx context.Context, e *hostpaths.Entry, live *core
 	return err
 }
 
+// optedOutAnnotation marks a record whose schedule "never" is from the files, and so ends when they no longer have it.
+const optedOutAnnotation = "compose.troupe.sh/opted-out"
+
 // withEntry returns a copy of record with the settings of e. Only an explicit value ends a schedule.
 func withEntry(record *corev1.PersistentVolume, e *hostpaths.Entry) *corev1.PersistentVolume {
 	updated, h := record.DeepCopy(), e.HostPath
+	wasOptedOut := record.Annotations[optedOutAnnotation] != "" && record.Annotations[convert.BackupAnnotation] == volumepolicy.Never
 	if e.Schedule != "" {
 		updated.Annotations[convert.BackupAnnotation] = e.Schedule
-	} else if record.Annotations[convert.BackupAnnotation] == volumepolicy.Never {
+	} else if wasOptedOut {
 		delete(updated.Annotations, convert.BackupAnnotation)
+	}
+	delete(updated.Annotations, optedOutAnnotation)
+	if e.Schedule == volumepolicy.Never {
+		updated.Annotations[optedOutAnnotation] = "true"
 	}
 	if was := persistent.HostPathOf(record); was != nil && was.Root() == h.Root() {
 		h.Requested = h.Requested || was.Requested && e.Schedule != volumepolicy.Never

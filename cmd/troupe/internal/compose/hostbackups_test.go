@@ -31,6 +31,22 @@ func TestAnUpWithoutTheOverrideFileEndsNoBackupOfAHostPath(t *testing.T) {
 	}
 }
 
+func TestAnUpRemovesOnlyItsOwnNeverFromAHostPath(t *testing.T) {
+	record := persistent.NewHostPathRecord(&corev1.Namespace{}, persistent.HostPathName("shop", "db"), "a")
+	up := func(schedule, want string) {
+		t.Helper()
+		record = withEntry(record, &hostpaths.Entry{HostPath: persistent.HostPath{Base: "/srv/shop", Path: "db"}, Schedule: schedule})
+		if got := record.Annotations[convert.BackupAnnotation]; got != want {
+			t.Errorf("after an up with the schedule %q, the record has %q, want %q", schedule, got, want)
+		}
+	}
+	up("never", "never")
+	up("", "")
+	record.Annotations[convert.BackupAnnotation] = "never"
+	up("", "never")
+	up("@hourly", "@hourly")
+}
+
 func TestAnUpOnAnotherNodeTakesOverOnlyTheMountsThatItStarts(t *testing.T) {
 	whole := &convert.Plan{HostMounts: []convert.HostMount{{Service: "db", Source: "/srv/shop/db"}}}
 	db := &hostpaths.Entry{HostPath: persistent.HostPath{Mounts: []string{"/srv/shop/db"}}}
