@@ -2,9 +2,12 @@ package compose
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/troupe-sh/troupe/api/persistent"
 	"github.com/troupe-sh/troupe/internal/advice"
@@ -50,7 +53,12 @@ func (u *up) isAlreadyFilled(claim *object) bool {
 func (u *up) checkFirstCopy(ctx context.Context, f fill) error {
 	isNamed := slices.ContainsFunc(slices.Collect(maps.Keys(u.imports)), func(name string) bool { return u.namedVolume(name) == f.claim })
 	mayReplace := isNamed || f.isRequested() || u.isReadOnlyCopy(f.claim)
-	if mayReplace || u.existing[keyOf(f.claim)] == nil || !u.hasFiles(ctx, f.claim) {
+	if mayReplace || u.existing[keyOf(f.claim)] == nil {
+		return nil
+	}
+	if hasFiles, err := u.hasFiles(ctx, f.claim); err != nil {
+		return fmt.Errorf("check whether %s has files that a copy of %s would replace: %w", keyOf(f.claim), f.source, err)
+	} else if !hasFiles {
 		return nil
 	}
 	return fmt.Errorf(`%s has files, but no finished copy of %s is recorded: to replace them, run "troupe compose up --import %s"; `+
@@ -58,17 +66,27 @@ func (u *up) checkFirstCopy(ctx context.Context, f fill) error {
 		keyOf(f.claim), f.source, advice.Quote(f.claim.GetName()+"="+f.source), u.namespace, importAnnotation, importDone)
 }
 
-// hasFiles reports whether a PVC is known to have files.
-func (t *target) hasFiles(ctx context.Context, claim *object) bool {
+// noDataYet is in the server's refusal to export a PVC without a disk, as after a failed import. That refusal has no
+// code of its own.
+const noDataYet = "it has no data yet"
+
+func (t *target) hasFiles(ctx context.Context, claim *object) (bool, error) {
 	export, err := t.client.ExportVolume(sdk.WithWarnings(ctx, func(string) {}), t.namespace, claim.GetName())
-	if err != nil {
-		return false
+	if err != nil && strings.Contains(err.Error(), noDataYet) {
+		return false, nil
+	} else if err != nil {
+		return false, err
 	}
 	defer export.Close()
 	archive := volumetar.NewReader(export, &volumetar.Warnings{})
 	for {
-		if entry, err := archive.Next(); err != nil || entry.Path != "." {
-			return err == nil
+		switch entry, err := archive.Next(); {
+		case errors.Is(err, io.EOF):
+			return false, nil
+		case err != nil:
+			return false, err
+		case entry.Path != ".":
+			return true, nil
 		}
 	}
 }
