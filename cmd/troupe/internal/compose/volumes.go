@@ -115,7 +115,10 @@ func (u *up) checkImports(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("the import into %s is unfinished, and its directory is missing: restore the directory, or delete the PVC", keyOf(claim)))
 		}
 	}
-	errs = append(errs, concurrently(u.fills, func(f fill) error { return errors.Join(u.checkFirstCopy(ctx, f), u.checkFill(ctx, f)) }))
+	for _, f := range u.fills { // one at a time, because the server limits a user's concurrent exports
+		errs = append(errs, u.checkFirstCopy(ctx, f))
+	}
+	errs = append(errs, concurrently(u.fills, func(f fill) error { return u.checkFill(ctx, f) }))
 	return errors.Join(errs...)
 }
 
