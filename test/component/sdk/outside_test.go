@@ -179,7 +179,7 @@ func publish(t *testing.T, proxy string) {
 		t.Fatal(err)
 	}
 	files := []zip.File{source{repo.Path("go.mod"), "go.mod"}}
-	for _, dir := range []string{"sdk", "messages", "api/persistent", "api/podrestart", "api/rollouts", "internal/advice", "internal/backoff", "internal/serverlist"} {
+	for _, dir := range []string{"sdk", "messages", "api/persistent", "api/podrestart", "api/rollouts", "internal/advice", "internal/backoff", "internal/backupkey", "internal/serverlist"} {
 		err := fs.WalkDir(os.DirFS(repo.Path(".")), dir, func(name string, d fs.DirEntry, err error) error {
 			if err == nil && d.Type().IsRegular() {
 				files = append(files, source{repo.Path(name), name})
