@@ -102,7 +102,7 @@ func (q *inquiry) undeleteAdvice(key api.Key) string {
 			switch command := persistent.UndeleteCommand(key.Namespace, key.Name); {
 			case kept.Claim() != key.Name:
 			case kept.EarlierNamespace:
-				return fmt.Sprintf(", but its data from an earlier namespace of this name is kept: %q brings it back", command)
+				return fmt.Sprintf(", but its data from an earlier namespace of this name is kept: %q brings it back", command+" --earlier-namespace")
 			default:
 				return fmt.Sprintf(advice, command)
 			}

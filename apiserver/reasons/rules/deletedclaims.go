@@ -68,7 +68,11 @@ func deletedData(v view.View, o api.Object) (found []rule.Finding) {
 	}
 	for _, origin := range []string{"", earlierOrigin} {
 		if claims := slices.Sorted(slices.Values(byOrigin[origin])); len(claims) > 0 {
-			note := why.Done("is kept: %q brings it back", persistent.UndeleteCommand(namespace, claims...))
+			command := persistent.UndeleteCommand(namespace, claims...)
+			if origin == earlierOrigin {
+				command += " --earlier-namespace"
+			}
+			note := why.Done("is kept: %q brings it back", command)
 			found = append(found, rule.Notes(why.Of("the deleted data of PVC "+strings.Join(claims, ", ")+origin, note))...)
 		}
 	}
