@@ -19,6 +19,7 @@ const (
 	snapshotFile   = "snapshot"
 	kubeconfigFile = "kubeconfig"
 	composeFile    = "shop/compose.yaml" // only if the release has Compose
+	deletedDir     = "deleted"           // the files of a deleted PVC; only in later recordings
 	clockFile      = "recorded"          // its modification time is the end of the recording
 )
 

@@ -109,17 +109,26 @@ func checkCluster(t *testing.T, f fixture, server *lab.Host) {
 	})
 
 	server.Troupe("volume", "restore", "copy", "--of", "data")
-	exported := filepath.Join(t.TempDir(), "copy")
-	server.Troupe("volume", "export", "copy", exported)
-	if text := must.Get(os.ReadFile(filepath.Join(exported, "table")))(t); string(text) != oldData+"\n" {
-		t.Errorf("the restored file has %q, want %q", text, oldData)
+	expectOldData(t, server, "copy")
+	if f.has(deletedDir) {
+		server.Troupe("volume", "undelete", "deleted")
+		expectOldData(t, server, "deleted")
 	}
 
 	if f.has(composeFile) {
 		server.Troupe("compose", "-f", f.path(composeFile), "up")
 		for _, service := range composeServices {
-			e2e.WaitOutput(t, server, oldData, "compose", "-f", f.path(composeFile), "logs", service)
+			e2e.WaitOutput(t, server, oldData, "-n", "shop", "logs", "deployment/"+service)
 		}
+	}
+}
+
+func expectOldData(t *testing.T, server *lab.Host, claim string) {
+	t.Helper()
+	exported := filepath.Join(t.TempDir(), claim)
+	server.Troupe("volume", "export", claim, exported)
+	if text := must.Get(os.ReadFile(filepath.Join(exported, "table")))(t); string(text) != oldData+"\n" {
+		t.Errorf("the file in PVC %s has %q, want %q", claim, text, oldData)
 	}
 }
 

@@ -86,8 +86,15 @@ func record(t *testing.T, programs, archive string) {
 		must.Succeed(t, os.Mkdir(filepath.Dir(f.path(composeFile)), 0o755), os.WriteFile(f.path(composeFile), []byte(project), 0o644))
 		server.Troupe("compose", "-f", f.path(composeFile), "up")
 		for _, service := range composeServices {
-			e2e.WaitOutput(t, server, "created", "compose", "-f", f.path(composeFile), "logs", service)
+			e2e.WaitOutput(t, server, "created", "-n", "shop", "logs", "deployment/"+service)
 		}
+	}
+
+	isRecent := hasCommand(server, "backup")
+	if isRecent {
+		must.Succeed(t, os.Mkdir(f.path(deletedDir), 0o755), os.WriteFile(f.path(deletedDir+"/table"), []byte(oldData+"\n"), 0o644))
+		server.Troupe("volume", "import", "deleted", f.path(deletedDir), "--size", "16Mi")
+		server.Troupe("delete", "pvc", "deleted")
 	}
 
 	server.Troupe("credential", "create", "--user", "ann", "--group", "system:masters", f.path(kubeconfigFile))
@@ -96,6 +103,9 @@ func record(t *testing.T, programs, archive string) {
 	server.Troupe("volume", "repository", "default", f.path(repositoryDir), "--key-file", f.path(keyFile))
 	server.Troupe("volume", "backup", "data")
 	e2e.WaitOutput(t, server, `"id"`, "snapshot", "backups", "-o", "json")
+	if isRecent {
+		server.Troupe("backup")
+	}
 
 	for _, h := range []*lab.Host{worker, server} {
 		h.Down()
