@@ -4,12 +4,14 @@ package formats_test
 
 import (
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/troupe-sh/troupe/cluster/identity"
 	"github.com/troupe-sh/troupe/deploy"
 	"github.com/troupe-sh/troupe/internal/must"
 	"github.com/troupe-sh/troupe/test/e2e"
@@ -60,7 +62,7 @@ func openFixture(t *testing.T, programs, archive string) {
 	t.Run("restart", func(t *testing.T) {
 		server, worker := newHosts(t, programs)
 		for _, h := range []*lab.Host{server, worker} {
-			must.Succeed(t, os.Rename(f.path(h.Name), h.Data))
+			bootRecordedNode(t, f, h)
 			h.SetClockOffset(offset)
 		}
 		startFromCheckpoint(t, worker)
@@ -68,6 +70,16 @@ func openFixture(t *testing.T, programs, archive string) {
 		checkCluster(t, f, server)
 		restoreSnapshot(t, f, server)
 	})
+}
+
+// bootRecordedNode gives h its recorded data directory, and a new boot ID. It clears the recorded hardware ID, because
+// on other hardware a node waits for its servers before it starts any pod.
+func bootRecordedNode(t *testing.T, f fixture, h *lab.Host) {
+	t.Helper()
+	must.Succeed(t, os.Rename(f.path(h.Name), h.Data))
+	recorded := identity.Open(filepath.Join(h.Data, "pki", "identity.json"), slog.Default())
+	must.Succeed(t, recorded.Update(func(s *identity.State) { s.Hardware = "" }))
+	h.Reboot()
 }
 
 // recoverFromRepository restores the state, the pushed image and the volume on a new host.
