@@ -53,7 +53,7 @@ func TestScheduleKeepsRequestedStateBackupAndItsImages(t *testing.T) {
 	must.Succeed(t, err)
 	var got []string
 	for _, b := range kept.Backups {
-		restored, err := l.RestoreImages(t.Context(), &messages.RestoreImages{From: images, Backup: b.Images})
+		restored, err := l.RestoreImages(t.Context(), &messages.RestoreImages{From: images, Node: "node", Backup: b.Images})
 		must.Succeed(t, err)
 		got = append(got, restored.Names...)
 	}
