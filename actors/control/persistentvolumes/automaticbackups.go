@@ -31,7 +31,7 @@ func allRepositories(hub *journal.Hub) (all []*corev1.Secret) {
 	return all
 }
 
-// recordDefaultRepository keeps Status.DefaultRepository current. Automatic backups then start anew, each at its own
+// recordDefaultRepository keeps Status.DefaultRepository current. Automatic backups then restart, each at its own
 // time of day, so that a new repository or an upgrade does not make them all due.
 func (v *volume) recordDefaultRepository() []command.Change {
 	if v.claim == nil && v.hostPath == nil {

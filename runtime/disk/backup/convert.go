@@ -54,7 +54,7 @@ func convert(ctx context.Context, o order.Order) (order.Report, error) {
 	return order.Report{Format: s.blobs[format.KopiaRepositoryBlobID]}, nil
 }
 
-// changePassword encrypts the blobs of s anew, and returns those to store. The format blob is last, and completes the change.
+// changePassword re-encrypts the blobs of s, and returns those to store. The format blob is last, and completes the change.
 func changePassword(ctx context.Context, s *overlay, o order.Order) (changed []blob.ID, err error) {
 	changed = []blob.ID{format.KopiaBlobCfgBlobID, format.KopiaRepositoryBlobID}
 	decrypt := func() (*format.Manager, error) {
